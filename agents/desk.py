@@ -14,10 +14,10 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import Frame
+from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.periods import bar_periods
-from quorum.agents.common.records import WAKES_STRATEGY
+from quorum.agents.common.records import SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT, WAKES_STRATEGY
 from quorum.agents.common.seen import SeenEntries
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.market.agent import Market
@@ -136,6 +136,7 @@ class Desk:
             limits=np.array(self.risk.loss_limits, np.float64),
             tripped=breakers.open_until,
             exposures=view.portfolio.exposures,
+            entering=view.entering,
             foreign=view.portfolio.foreign,
             periods=bar_periods(self.book),
         )
@@ -233,6 +234,16 @@ class Desk:
 
     # Market data, in frames
 
+    def skips_marks_in(self, frame: Frame) -> bool:
+        """Return whether a scan of this frame may handle marks. It would begin a day without waiting for late bars."""
+        if not self.can_skip_marks or self.book.breakers.max_daily_loss_pct is None:
+            return self.can_skip_marks
+        rows = (
+            (frame.kind, frame.occurred_at, frame.observed_at),
+            self.view.market.seen.T[[SEEN_KIND, SEEN_OCCURRED_AT, SEEN_AT]],
+        )
+        return not any(((kind == BAR) & (occurred != observed)).any() for kind, occurred, observed in rows)
+
     def scan(
         self, frame: Frame, lo: int, hi: int, until: int = NEVER, watch: Watch | None = None, *, marks: bool = False
     ) -> int:
@@ -241,7 +252,7 @@ class Desk:
         The state is the same, bit for bit, as if each row had been dispatched on its own. The returned row is not
         applied. The scan also stops at a row observed at `until` or later, and at one that a venue has to `watch`.
 
-        A host that journals the clock itself may set `marks`, if `can_skip_marks`. The scan then handles the ticks that
+        A host that journals the clock itself may set `marks`, if `skips_marks_in`. The scan then handles the ticks that
         only mark equity, or start a day with that mark, so `until` must not be later than just after `dispatch_due`.
         `mark_ticks` lists them, and the host must call `mark` before the next scan. After MAX_MARK_TICKS of them, a
         scan may stop before a row that needs no answer.

@@ -31,6 +31,7 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError, StoppedError
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.predictions import LATENCY_NS
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.archive.sources import open_archive
 from quorum.strategies.compile import Compiled
@@ -38,7 +39,7 @@ from quorum.strategies.confined import TOO_SLOW, bounded
 from quorum.strategies.guards import TOO_LONG, TOO_LONG_NESTED
 from quorum.strategies.load import load
 from quorum.strategies.model.features import FeatureRows, complete
-from quorum.strategies.model.predictor import LATENCY_NS, BatchPredictor
+from quorum.strategies.model.predictor import BatchPredictor
 from quorum.strategies.runtime import check_code
 
 SINGLE_STEPS = 500

@@ -157,7 +157,7 @@ class Engine:
         """
         desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
-        marks = self._has_clock and desk.can_skip_marks
+        marks = self._has_clock and desk.skips_marks_in(frame)
         if frame.series:  # after a restore, a clock tick may need them before the first row
             desk.scan(frame, 0, 0)
         while lo < n and (not self.stop or lo == met):

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from math import inf
 
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.records import DAILY_LOSS, DRAWDOWN, Limits
+from quorum.schemas.base import NS_PER_S
+
+_LATE_NS = LATE_BAR_S * NS_PER_S
 
 
 @in_place
@@ -40,32 +44,47 @@ def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: f
 
 
 @inlined
-def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats) -> bool:
-    """Return whether every instrument held, other than the `k`-th, has a price observed at `now`.
+def moment_of(occurred_at: int, observed_at: int) -> int:
+    """Return the moment that a price belongs to: its source's time, unless that is a minute old, or in the future.
 
-    Until then, equity mixes new prices with old ones, and a loss may not be real. Bars of one time come in the
-    order of their ids, which is mostly the book's, so the search starts at the end.
+    Live bars of one moment arrive one by one.
     """
-    for j in range(len(exposures) - 1, -1, -1):  # noqa: SIM110 # a kernel has no generators
-        if j != k and exposures[j] != 0.0 and seen[j, 0] != now:
+    return occurred_at if 0 < observed_at - occurred_at < _LATE_NS else observed_at
+
+
+@inlined
+def last_moment(seen: Ints, k: int) -> int:
+    """Return the moment of an instrument's last price. `seen` has `observed_at` first, and `occurred_at` last."""
+    return moment_of(seen[k, -1], seen[k, 0])
+
+
+@inlined
+def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats, entering: Ints) -> bool:
+    """Return whether every instrument held or entered, but the `k`-th, has a price from the moment `now` on.
+
+    Until then, equity mixes new prices with old ones, or lacks the fill of a hedge, and a loss may not be real. Bars
+    of one time come in the order of their ids, which is mostly the book's, so the search starts at the end.
+    """
+    for j in range(len(exposures) - 1, -1, -1):  # a kernel has no generators
+        if j != k and (exposures[j] != 0.0 or entering[j]) and last_moment(seen, j) < now:
             return False
     return True
 
 
 @inlined
-def keeps_equity(k: int, now: int, before: int, exposures: Floats, foreign: Floats) -> bool:
-    """Return whether a row leaves equity and `are_all_priced` as the row before did, which was observed at `before`.
+def keeps_equity(k: int, now: int, before: int, exposures: Floats, entering: Ints, foreign: Floats) -> bool:
+    """Return whether a row leaves equity and `are_all_priced` as the row before did, whose moment is `before`.
 
     Both take a pass over all instruments, which most rows of a large universe then do not need.
     """
-    return bool(now == before and exposures[k] == 0.0 and len(foreign) == 0)
+    return bool(now == before and exposures[k] == 0.0 and not entering[k] and len(foreign) == 0)
 
 
 @inlined
-def is_later(now: int, seen: Ints, last_at: int) -> bool:
-    """Return whether `now` is later than every known price. `last_at` is the time of this instrument's last price."""
+def is_later(k: int, now: int, seen: Ints, last_at: int) -> bool:
+    """Return whether a moment is later than those of all known prices. `last_at` is that of the `k`-th instrument."""
     for j in range(len(seen)):
-        if seen[j, 0] >= now:
+        if j != k and last_moment(seen, j) >= now:
             return False
     return now > last_at
 

@@ -20,6 +20,7 @@ Reason = Literal[
     "the price stands still",
     "waiting for the other venues' bars",
     "waiting for an exit to make room",
+    "waiting for the vote",
     "the old position is still closing",
     "the position has changed since",
     "new settings",
@@ -57,10 +58,13 @@ Reason = Literal[
 """Why risk rejects a trade."""
 WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
+WAITING_FOR_VOTE: Reason = "waiting for the vote"
 DAY_IS_ENDING: Reason = "the trading day is ending"
 NO_MEMBER: Reason = "not in the universe"
 NO_LONGER_FITS = "newer prices have left too little room"
 """Why an approved entry is canceled and proposed again."""
+VETOED = "vetoed"
+"""Why an entry is canceled once a vote is against it."""
 MAX_LAG_NS = 5 * NS_PER_S
 """Maximum age of a venue's price against the newest that it is compared with. In a trend, an old price looks cheap."""
 EXIT_BARS = 3
@@ -86,6 +90,7 @@ class When(Enum):
     NEXT_BAR = "with the next bar"
     OTHER_BARS = "a second or two later, when the other bars of that moment have arrived"
     EXIT = "once a position has been reduced, or after three bars"
+    VOTE = "once the models have answered the question about this bar"
     LATER = "after an hour, or once a position has changed"
     EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"
     OPEN = "once the venue is open"
@@ -103,6 +108,7 @@ RECONSIDERED: dict[Reason, When] = {
     "the price stands still": When.NEXT_BAR,
     "waiting for the other venues' bars": When.OTHER_BARS,
     "waiting for an exit to make room": When.EXIT,
+    "waiting for the vote": When.VOTE,
     "the old position is still closing": When.NEXT_BAR,
     "the position has changed since": When.NEXT_BAR,
     "new settings": When.NEXT_BAR,

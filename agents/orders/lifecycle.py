@@ -28,7 +28,7 @@ from quorum.agents.common.order import (
     Order,
 )
 from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import NO_LONGER_FITS, NO_MEMBER
+from quorum.agents.common.rejections import NO_LONGER_FITS, NO_MEMBER, VETOED
 from quorum.agents.orders.agent import Orders
 from quorum.agents.state.view import View
 from quorum.schemas.base import Event
@@ -172,7 +172,7 @@ def on_consensus_reached(orders: Orders, event: ConsensusReached) -> list[Event]
     if not keeps or event.action == "HOLD" or orders.view.is_manual(k := orders.index_of[event.instrument]):
         return []
     side: Side = "sell" if event.action == "BUY" else "buy"
-    return [answer for each in orders.listings[k] for answer in orders.cancel_entries(event, "vetoed", each, side)]
+    return [answer for each in orders.listings[k] for answer in orders.cancel_entries(event, VETOED, each, side)]
 
 
 def cancel_oversized(orders: Orders, event: ClockTicked) -> list[Event]:

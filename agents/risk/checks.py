@@ -41,7 +41,7 @@ from quorum.agents.common.money import (
 from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.rates import MAX_RATE_AGE_NS
 from quorum.agents.common.records import DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
-from quorum.agents.common.rejections import DAY_IS_ENDING, NO_MEMBER, WAITING_FOR_EXITS, Denial
+from quorum.agents.common.rejections import DAY_IS_ENDING, NO_MEMBER, WAITING_FOR_EXITS, WAITING_FOR_VOTE, Denial
 from quorum.agents.common.sizing import SCALINGS, SIDE_OF, Sizing, expected_fill, passed_level
 from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
 from quorum.agents.state.market import Quote
@@ -297,7 +297,10 @@ def _entry_cutoff(entry: Entry) -> int:
 
 def contract(entry: Entry) -> Reading | None:
     """Fail for a future that is about to expire, or whose predecessor still trades."""
-    is_current = not entry.instrument.expiry or entry.view.book.is_current(entry.instrument, entry.now)
+    view, instrument = entry.view, entry.instrument
+    if not instrument.expiry:
+        return None
+    is_current = view.book.is_current(instrument, entry.now) and not view.risk.constraint("roll", instrument.id)
     return None if is_current else Reading(passed=False, limit_value=entry.instrument.expiry)
 
 
@@ -309,6 +312,14 @@ def membership(entry: Entry) -> Reading | None:
 def short_sale(entry: Entry) -> Reading | None:
     """Fail for a short position in an instrument that is not shortable."""
     return FAILED if entry.side < 0 and not entry.instrument.shortable else None
+
+
+def vote(entry: Entry) -> Reading | None:
+    """Fail for a new position at the market until this bar's vote is in. A veto would come too late to cancel it."""
+    terms, view = entry.terms, entry.view
+    if isinstance(terms, Sizing) or terms.request or terms.adds or terms.limit_price or terms.trigger_price:
+        return None
+    return FAILED if view.vote_due(view.listings[entry.index][0], entry.now) and not entry.is_roll else None
 
 
 def old_position(entry: Entry) -> Reading | None:
@@ -855,6 +866,7 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
         DAY_IS_ENDING, "strategy.flat_before_close_min", end_of_day, lambda book: book.strategy.flat_before_close_min
     ),
     Rejects("the old position is still closing", "", old_position),
+    Rejects(WAITING_FOR_VOTE, "", vote, lambda book: book.waits_for_votes),
     Rejects("price below one tick", "tick_size", tick),
     Rejects("stale price", "max_price_age_s", price_age),
     Rejects("no exchange rate", "", exchange_rate, lambda book: bool(book.conversions)),

@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import limits_with
-from quorum.agents.common.rejections import EXIT_BARS, When, proposed_again, retry_bars
+from quorum.agents.common.rejections import EXIT_BARS, WAITING_FOR_VOTE, When, proposed_again, retry_bars
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -104,6 +104,8 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
         _wait(risk, k, event.reason, bars=1)
     elif when is When.OTHER_BARS:
         _wait(risk, k, event.reason, bars=1, until=risk.view.other_bars_due(k), retries=True)
+    elif when is When.VOTE:
+        _wait(risk, k, event.reason, bars=1, until=risk.view.vote_due(k, event.observed_at), retries=True)
     elif when is When.EXIT:
         _wait(risk, k, event.reason, bars=EXIT_BARS, retries=True)
     elif when is When.LATER:
@@ -135,13 +137,22 @@ def _wait(risk: Risk, k: int, reason: str, *, bars: int = 0, until: int = NEVER,
 
 
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
-    """End the waits whose time is up. After a venue's open, the strategy proposes again with the next price."""
+    """End the waits whose time is up. After a venue's open, the strategy proposes again at a bar's close."""
     state, now = risk.state.refusals, event.observed_at
     state.retried.clear()
     for wait in risk.state.set_by("refusal") if now >= state.due else ():
         if wait.until <= now:
             risk.lift("refusal", wait.instrument)
-            state.retried += [wait.instrument] if wait.retries else []
+            if wait.retries or risk.view.has_just_closed(risk.index_of[wait.instrument], now):
+                state.retried.append(wait.instrument)
+    return ()
+
+
+def on_vote(risk: Risk, event: Event) -> Iterable[Event]:
+    """End an instrument's wait for its vote with the next clock tick, whatever has come of the question."""
+    if (wait := risk.state.constraint("refusal", event.key)) and wait.reason == WAITING_FOR_VOTE:
+        risk.impose(replace(wait, until=event.observed_at + risk.view.has_ticked(event.observed_at)))
+        risk.time_refusals()
     return ()
 
 

@@ -4,22 +4,31 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.common.money import ZERO, add
+from quorum.agents.common.money import ZERO, add, exact, subtract
 from quorum.agents.common.order import PROTECTIVE
 from quorum.agents.common.position import sign
+from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
-from quorum.agents.state.risk import Roll
-from quorum.schemas.base import Event
+from quorum.agents.state.risk import Roll, Spread
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
+
+SPREAD_BARS = 30
+"""Number of bars before a roll at which its spread is measured. The next contract often trades only now and then."""
 
 
 def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     """Constrain the futures whose time has come, and note their positions for the roll."""
     view, state, now = risk.view, risk.state.expiry, event.observed_at
     closes_at, before = {each.id: each.closes_at for each in risk.book.instruments if each.expiry}, state.expiring
+    bar_ns = risk.book.features.bar_s * NS_PER_S
+    coming = {each.id: each.closes_at for each in risk.book.instruments if each.roll_to and each.id not in before}
+    for name, at in coming.items():
+        if at <= now or max(state.due, at - SPREAD_BARS * bar_ns) <= now:
+            _measure_spread(risk, name, max(bar_ns, NS_PER_MIN))
     state.expiring = [
         name for name, at in closes_at.items() if at <= now or (name in before and _holds_successor(risk, name))
     ]
@@ -33,8 +42,18 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     for name in [*state.rolls]:
         _release(risk, name, now)
     waits = (risk.book.instruments[risk.index_of[name]].expires_at for name, x in state.rolls.items() if not x.quantity)
-    state.due = min((at for at in (*closes_at.values(), *waits) if at > now), default=NEVER)
+    samples = (at - min((at - now - 1) // bar_ns, SPREAD_BARS) * bar_ns for at in coming.values() if at > now)
+    state.due = min((at for at in (*closes_at.values(), *waits, *samples) if at > now), default=NEVER)
     return ()
+
+
+def _measure_spread(risk: Risk, name: str, most_lag: int) -> None:
+    """Keep the newest of the spreads whose prices are nearest in time. Others would include a move of the market."""
+    view, spreads, old = risk.view, risk.state.expiry.spreads, risk.index_of[name]
+    new = risk.index_of[risk.book.instruments[old].roll_to or name]
+    lag = max(abs(view.priced_at(new) - view.priced_at(old)), MAX_LAG_NS)
+    if view.price(old) and view.price(new) and lag <= (spreads[name].lag if name in spreads else most_lag):
+        spreads[name] = Spread(subtract(exact(view.price(new)), exact(view.price(old))), lag)
 
 
 def _holds_successor(risk: Risk, name: str) -> bool:

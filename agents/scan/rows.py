@@ -5,7 +5,16 @@ from __future__ import annotations
 from quorum.agents.common.frame import BAR, Columns, Floats, Ints
 from quorum.agents.common.indicators import ema_side, step
 from quorum.agents.common.kernels import in_place, inlined
-from quorum.agents.common.limits import are_all_priced, equity_with, is_later, is_limited, keeps_equity, losses
+from quorum.agents.common.limits import (
+    are_all_priced,
+    equity_with,
+    is_later,
+    is_limited,
+    keeps_equity,
+    last_moment,
+    losses,
+    moment_of,
+)
 from quorum.agents.common.periods import rows_of
 from quorum.agents.common.records import (
     DAY_START,
@@ -33,32 +42,33 @@ MAX_MARK_TICKS = 2048
 def check(
     row: Features,
     k: int,
-    now: int,
+    times: tuple[int, int],
     last: tuple[float, int, int],
     peak: float,
     terms: Terms,
     prices: Floats,
     seen: Ints,
     exposures: Floats,
+    entering: Ints,
     cash: float,
     foreign: Floats,
 ) -> tuple[float, float, int]:
     """Return the highest equity up to a row, the equity that was checked, and the bits of broken limits.
 
-    `last` is the instrument's price before the row, its time, and that of the row which this scan has just passed, or
-    0. Equity is checked once every instrument held has a price of the same time. If one of them gets none, the equity
-    so far is checked when time moves on.
+    `times` are the row's `occurred_at` and `observed_at`. `last` is the instrument's price before the row, its moment,
+    and that of the row which this scan has just passed, or 0. Equity is checked once every instrument held has a price
+    of the same moment. If one of them gets none, the equity so far is checked when time moves on.
     """
-    equity, is_judged = 0.0, False
-    if is_limited(terms.limits) and not keeps_equity(k, now, last[2], exposures, foreign):
-        if are_all_priced(k, now, seen, exposures):
+    equity, is_judged, now = 0.0, False, moment_of(times[0], times[1])
+    if is_limited(terms.limits) and not keeps_equity(k, now, last[2], exposures, entering, foreign):
+        if are_all_priced(k, now, seen, exposures, entering):
             equity, is_judged = equity_with(k, row.price, prices, exposures, cash, foreign), True
-        elif is_later(now, seen, last[1]):
+        elif is_later(k, now, seen, last[1]):
             equity, is_judged = equity_with(k, last[0], prices, exposures, cash, foreign), True
     bits = FLASH_MOVE if row.closes != 0.0 and abs(row.closed.move) * 100.0 > terms.limits.move else 0
     if is_judged:
         peak = max(peak, equity)
-        bits |= losses(equity, peak, terms.day_start, terms.limits, terms.open_until, now)
+        bits |= losses(equity, peak, terms.day_start, terms.limits, terms.open_until, times[1])
     return peak, equity, bits
 
 
@@ -76,12 +86,14 @@ def wakes(row: Features, terms: Terms) -> int:
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
     """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign, periods = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, entering, foreign, periods = state
     k = instrument[i]
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings), sessions)
-    now, last = observed_at[i], (prices[k], seen[k, 0], 0)
-    peak, equity, broken = check(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash, foreign)
+    times, last = (occurred_at[i], observed_at[i]), (prices[k], last_moment(seen, k), 0)
+    peak, equity, broken = check(
+        row, k, times, last, marks[HIGHEST], terms, prices, seen, exposures, entering, cash, foreign
+    )
     store_row(rows, k, row)
     store_seen(seen, k, observed_at[i], kind[i], number[i], int(values[i, 5]), occurred_at[i])
     marks[HIGHEST] = peak
@@ -100,31 +112,35 @@ def skip_rows(
     Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign, periods = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, entering, foreign, periods = state
     fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
-    last = prices[k], seen[k, 0], passed_at
+    last = prices[k], last_moment(seen, k), passed_at
     while i < hi and instrument[i] == k and observed_at[i] < before:
         after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
-        high, _, broken = check(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
+        times = occurred_at[i], observed_at[i]
+        high, _, broken = check(after, k, times, last, peak, terms, prices, seen, exposures, entering, cash, foreign)
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
             break
-        row, peak, last = after, high, (after.price, observed_at[i], 0)
+        row, peak, last = after, high, (after.price, moment_of(times[0], times[1]), 0)
         i += 1
         # Most ticks close no bar. Their own loop carries no indicators, so what it changes stays in registers.
         while i < hi and kind[i] != BAR and instrument[i] == k and observed_at[i] < before:
             after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
             if after.closes != 0.0 or touches(kind[i], occurred_at[i], values, i, wake, bound):
                 break
-            high, _, broken = check(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
+            times = occurred_at[i], observed_at[i]
+            high, _, broken = check(
+                after, k, times, last, peak, terms, prices, seen, exposures, entering, cash, foreign
+            )
             if broken:
                 break
             row, peak, last = (
                 Features(after.price, 0.0, row.closed, after.forming),
                 high,
-                (after.price, observed_at[i], 0),
+                (after.price, moment_of(times[0], times[1]), 0),
             )
             i += 1
     if i > lo:
@@ -174,7 +190,7 @@ def scan(
             if i == stop_at:
                 break
             before = until if mark_at >= until else mark_at + 1
-            passed_at = observed_at[i - 1] if i > lo else 0
+            passed_at = moment_of(frame.occurred_at[i - 1], observed_at[i - 1]) if i > lo else 0
             i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, stop_at), before, passed_at)
             if needs_answer:
                 break

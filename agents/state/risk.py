@@ -84,6 +84,8 @@ class BreakersState(Timed, kw_only=True):
     """int64[2]: times until which breaches of the drawdown and of the daily loss are ignored; 0 if they are not."""
     day_end: int = NEVER
     """Start of the next day, in ns; NEVER until the first clock tick."""
+    waits_until: int = 0
+    """While a new day or a reset waits for the bars that end with it: when to look for them again."""
     day_at: int = NEVER
     """`day_end` if a scan can begin that day, because the book is marked then and no breaker resets; else NEVER."""
     streaks: dict[str, int] = {}
@@ -164,13 +166,22 @@ class Roll(msgspec.Struct):
     """Whether its stop or target has traded since."""
 
 
+class Spread(NamedTuple):
+    """How much more the next contract costs, and how far apart in time the two prices were, in ns."""
+
+    amount: Decimal
+    lag: int
+
+
 class ExpiryState(Timed, kw_only=True):
-    """`due` is the time at which the next future is closed."""
+    """`due` is the time at which the next future is closed, or its spread is measured."""
 
     expiring: list[str]
     """Futures that have reached that time."""
     rolls: dict[str, Roll]
     """Those of them whose position is still closing."""
+    spreads: dict[str, Spread] = {}
+    """For each future that is about to be rolled, or has been."""
 
 
 class ClosesState(Timed, kw_only=True):

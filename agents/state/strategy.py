@@ -9,7 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.actions import in_new_shares, new_level, new_lots, per_new_share
-from quorum.agents.common.money import ZERO
+from quorum.agents.common.money import ZERO, exact, multiply
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.series.graph import Wanted
 from quorum.schemas.events.decisions import ConsensusReached
@@ -56,8 +56,10 @@ class Signal(msgspec.Struct, gc=False):
     """Whether it was for a fraction of a full position."""
     carried: Carried | None = None
     """The position that is being rolled into this future, until its entry fills or it is no longer wanted."""
+    turned_at: int = 0
+    """In a book with futures: the time of the price at which the strategy file last turned."""
     turned_from: int | None = None
-    """For a future that is not traded yet: the side that the rule has left here since it turned in the one before."""
+    """For a future that is not traded yet: the side that it left then, if no fill could have changed that answer."""
 
     def carried_on(self, side: int) -> Carried | None:
         """Return `carried` if it is on this side."""
@@ -99,6 +101,8 @@ class ModelAnswer(msgspec.Struct):
     """Number of bars that the book had seen at the last answer."""
     due: int = NEVER
     """When the answer expires; after that, when to count the missed bars again."""
+    awaited_until: int = 0
+    """While an increase waits for the answer to a newer bar: when the last one counts as repeated. 0 if none waits."""
     is_warming_up: bool = False
     is_missed: bool = False
     """Whether an alert has said that the model does not answer."""
@@ -117,7 +121,11 @@ class ModelState(Answers, kw_only=True):
         super().move(fresh, reindex)
         if self.model_sha256 != fresh.model_sha256:
             self.model_sha256, self.has_failed, self.sides = fresh.model_sha256, False, [None] * len(self.sides)
-        self.due = min(each.due for each in self.answers)
+        self.reset_due()
+
+    def reset_due(self) -> None:
+        """Work out `due` again."""
+        self.due = min(min(each.due, each.awaited_until or NEVER) for each in self.answers)
 
 
 class Rung(msgspec.Struct, gc=False):
@@ -310,6 +318,12 @@ class Carried(msgspec.Struct):
     quantity: Decimal
     entry: Decimal
     """Its average price."""
+
+    def wanted_by(self, ladder: Ladder) -> tuple[float, Decimal]:
+        """Return its fraction and its quantity, or less if the rule or the model has since asked for less."""
+        held = self.position.fraction
+        less = [each.fraction for each in ladder.rungs if not (each.rests or each.is_done) and 0 < each.fraction < held]
+        return (less[0], multiply(self.quantity, exact(less[0] / held))) if less else (held, self.quantity)
 
 
 class ExitsState(Timed, kw_only=True):

@@ -5,10 +5,13 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection
 from decimal import Context, Decimal
+from itertools import chain
 from math import fsum
 from typing import Literal, NamedTuple, get_args
 
-from quorum.agents.common.bars import LATE_BAR_S, routing_deadline
+import numpy as np
+
+from quorum.agents.common.bars import LATE_BAR_S, Forming, routing_deadline
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
 from quorum.agents.common.frame import BAR, Floats
 from quorum.agents.common.limits import equity_with, fall_pct
@@ -17,7 +20,7 @@ from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply,
 from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.position import sign, without_increase
 from quorum.agents.common.rates import Rates, converted
-from quorum.agents.common.records import BARS, PRICE, SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT
+from quorum.agents.common.records import BARS, CLOSED, FORMING, PRICE, SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT
 from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER, State
 from quorum.agents.state.market import MarketState
@@ -26,11 +29,11 @@ from quorum.agents.state.portfolio import PortfolioState
 from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import ManagedPosition, StrategyState
 from quorum.agents.state.totals import RunningTotal
-from quorum.agents.state.voting import VotingState
+from quorum.agents.state.voting import OpenQuestion, VotingState
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.verdicts import TextPart
+from quorum.schemas.events.verdicts import QuestionAsked, TextPart
 from quorum.schemas.fields import LATEST_NS
 
 _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
@@ -81,6 +84,8 @@ class View:
 
         It is the one thing that every agent writes: each adds the instruments that it changes.
         """
+        self.entering = np.zeros(len(self.instruments), np.int64)
+        """For kernels: 1 where an entry works that waits for no price. `orders` derives it from its state."""
         self._totals: dict[object, RunningTotal] = {}
         self._readers: dict[str, list[RunningTotal]] = defaultdict(list)
         """The totals that depend on positions, and those that depend on orders."""
@@ -254,6 +259,50 @@ class View:
     def price_age(self, index: int, now: int) -> int:
         """Return the trading time since an instrument's last price occurred, in ns."""
         return self.clocks[index].age(self.priced_at(index), now)
+
+    @property
+    def bar_grace_ns(self) -> int:
+        """For how long a bar and a timer count as simultaneous: a tenth of a bar, and a minute at most.
+
+        In a replay, a bar precedes the clock tick of its end. Live, it arrives a little after it.
+        """
+        return min(self.book.features.bar_s // 10, LATE_BAR_S) * NS_PER_S
+
+    def awaits_bar(self, index: int, now: int) -> bool:
+        """Return whether a bar has just ended, and what closes it may still come. Archived bars are never late."""
+        seen, bar_ns, grace = self.market.seen.item, self.book.features.bar_s * NS_PER_S, self.bar_grace_ns
+        is_bar, calendar = seen(index, SEEN_KIND) == BAR, self.calendars[index]
+        if is_bar and seen(index, SEEN_AT) == seen(index, SEEN_OCCURRED_AT):
+            return False
+        if is_bar and calendar and self.priced_at(index) < calendar.next_close(now - grace) <= now:
+            return True
+        bar = Forming(*self.market.rows[index, FORMING:].tolist())
+        start = int(bar.time if bar.is_open else bar.done_until) * NS_PER_S
+        end = now - (now - start) % bar_ns
+        return start < end and now - end < grace and self.clocks[index].age(end - bar_ns, end) > 0
+
+    def awaits_prices(self, now: int) -> bool:
+        """Return whether a bar has just ended that will value a position, or may show the fill of an entry."""
+        at_stake = *self.portfolio.invested, *np.flatnonzero(self.entering).tolist()
+        return any(self.market.seen.item(k, SEEN_KIND) == BAR and self.awaits_bar(k, now) for k in at_stake)
+
+    def vote_due(self, index: int, now: int) -> int:
+        """Return by when the scheduled question about an instrument will be decided; 0 unless it is due or open."""
+        state, key, settings = self.voting, self.instruments[index], self.book.analysts
+        until = now - now % (settings.every_min * NS_PER_MIN) + self.bar_grace_ns + settings.deadline_s * NS_PER_S
+        is_due = key in state.questions.awaited or now >= max(state.questions.due, state.questions.next_at)
+        searched = (each.draft for each in state.documents.open.values())
+        questions = chain[OpenQuestion | QuestionAsked](
+            state.consensus.open.values(), state.screen.asked.values(), searched
+        )
+        return until if now < until and (is_due or any(each.instrument == key for each in questions)) else 0
+
+    def has_just_closed(self, index: int, now: int) -> bool:
+        """Return whether one of an instrument's bars has closed, and no more than `bar_grace_ns` ago."""
+        seen, row = self.market.seen[index].tolist(), self.market.rows[index].tolist()
+        if seen[SEEN_KIND] == BAR:
+            return bool(row[CLOSED] and now - seen[SEEN_AT] <= self.bar_grace_ns)
+        return 0 <= now - int(Forming(*row[FORMING:]).done_until) * NS_PER_S <= self.bar_grace_ns
 
     def has_old_price(self, index: int, now: int) -> bool:
         """Return whether the last price is over a minute old, so that news may have moved the market since."""

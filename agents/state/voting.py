@@ -50,6 +50,10 @@ class QuestionsState(Timed, kw_only=True):
     """Time of the last question on news, by instrument."""
     texts: list[SeenText]
     """Texts within the window, oldest first, at most `MAX_SEEN_TEXTS`."""
+    awaited: list[str] = []
+    """Instruments whose question waits for the bar that has just ended. `due` is then when to look for it again."""
+    next_at: int = 0
+    """While any wait: the time of the next scheduled question."""
     answerable_until: int = 0
     """Deadline of the last question about the portfolio."""
     votes: dict[str, list[VotePart]] = {}

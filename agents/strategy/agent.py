@@ -6,7 +6,6 @@ a very confident vote. Mode `advisory` follows the rule, and the vote can veto a
 
 from __future__ import annotations
 
-from decimal import Decimal
 from itertools import pairwise
 from math import inf, isnan, nan
 
@@ -81,6 +80,7 @@ class Strategy(Agent[StrategyState]):
         code = None if isinstance(settings.rule, str) else settings.rule
         self.file = code.file if code else ""
         """Name of the strategy file with the rule or the model; empty if the book has none."""
+        self.has_model = model is not None
         self.runner: RuleRunner | None = None
         """Evaluates the rule of that file. A model runs elsewhere."""
         self.portfolio: tuple[Allocation | None, Timetable] | None = None
@@ -198,7 +198,7 @@ class Strategy(Agent[StrategyState]):
         if not side:
             return draft
         if carried := signal.carried_on(side):
-            return _as_carried(draft, carried, instrument.tick_size)
+            return self._rolled(draft, k, carried, atr_distance(settings.stop_atr, atr, price))
         terms = terms or (self._opening(k, side) if self.file else _NO_TERMS)
         signal.is_partial = abs(terms.position) < 1.0
         if terms is _NO_TERMS and not backing and settings.stop_atr is None and settings.target_atr is None:
@@ -218,6 +218,24 @@ class Strategy(Agent[StrategyState]):
             trigger_price=terms.trigger or None,
         )
         return _with_percents(draft, terms, fill, side) if terms.has_levels else draft
+
+    def _rolled(self, draft: TradeProposed, k: int, carried: Carried, own: float | None) -> TradeProposed:
+        """Return the proposal that opens a rolled position again, at the market, with any levels set meanwhile.
+
+        The book's `own` distance counts only if it has no stop. No level lies below one tick.
+        """
+        position, ladder, tick = carried.position, self.state.ladders.of[k], float(self.book.instruments[k].tick_size)
+        side, newer = position.side, ladder.new_levels or _NO_TERMS
+        stop = max(float(position.stop), side * newer.stop if newer.stop > 0.0 else -inf)
+        target = newer.target or (max(float(position.target_price), tick) if position.target_price else 0.0)
+        return replace(
+            draft,
+            max_quantity=plain(carried.wanted_by(ladder)[1]),
+            is_sized=True,
+            stop_price=max(side * stop, tick) if stop > -inf else None,
+            stop_distance=None if stop > -inf else own,
+            target_price=target if target > 0.0 else None,
+        )
 
     def reason(self, k: int) -> str:
         """Describe the rule and the vote in words."""
@@ -256,19 +274,6 @@ class Strategy(Agent[StrategyState]):
             lasts = values[:, runner.graph.offsets[-2]].tolist()
             state.sides = [None if isnan(last) else side for last, side in zip(lasts, state.sides, strict=True)]
             state.due = min(state.ends_at)
-
-
-def _as_carried(draft: TradeProposed, carried: Carried, tick: Decimal) -> TradeProposed:
-    """Return the proposal that opens a rolled position again, at the market. No level lies below one tick."""
-    position = carried.position
-    stop, target = position.side * float(position.stop), position.target_price
-    return replace(
-        draft,
-        max_quantity=plain(carried.quantity),
-        is_sized=True,
-        stop_price=max(stop, float(tick)) if position.stop.is_finite() else None,
-        target_price=None if target is None else float(max(target, tick)),
-    )
 
 
 def _with_percents(draft: TradeProposed, terms: Wanted, fill: float, side: int) -> TradeProposed:

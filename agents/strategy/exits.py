@@ -329,12 +329,13 @@ def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> ManagedPosit
     side, trigger, lead = SIGN[entry.side], entry.trigger_of("stop"), strategy.lead_of[fill.key]
     stop = ANY_PRICE if trigger is None else side * max(trigger, ZERO)
     trade = strategy.state.ladders.of[lead].trades.get(entry.approval)
+    widest = ANY_PRICE if trigger is None else _stop_without_rule(strategy, lead, side, entry.first_price)
     if carried := strategy.state.signals[lead].carried_on(side):
         was, offset = carried.position, carried.entry - entry.first_price
         fraction, opening = 0.0 if trade else was.fraction, was.opening if was.increases else ZERO
+        was = was if was.stop.is_finite() else replace(was, stop=stop, widest_stop=min(stop, widest))
         return replace(was, index=entry.index, entry_offset=offset, fraction=fraction, opening=opening)
     trail_pct = max(trade.levels.trail_pct, 0.0) if trade and trade.levels else 0.0
-    widest = ANY_PRICE if trigger is None else _stop_without_rule(strategy, lead, side, entry.first_price)
     if trail_pct:
         tick = strategy.book.instruments[entry.index].at(fill.occurred_at).tick_size
         widest = max(widest, side * entry.first_price - distance_of(entry.first_price, exact(trail_pct), tick))

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import ZERO, magnitude, plain, subtract
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
+from quorum.agents.common.records import SEEN_AT
 from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.common.snapshot import NEVER
@@ -33,6 +34,7 @@ from quorum.schemas.events.control import ClockTicked, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, PositionWanted, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderFilled, PositionAdjusted
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.predictions import LATENCY_NS
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 
@@ -59,7 +61,8 @@ def next_side(strategy: Strategy, k: int, expected: int) -> tuple[int, int, int]
         elif constraint.source == "refusal":
             from_bar = max(from_bar, constraint.until_bar)
         is_flat |= constraint.effect == "flat"
-    side = 0 if is_flat else strategy.target(k).nearest(expected)
+    carried = strategy.state.signals[k].carried  # what the strategy would have kept, it rolls
+    side = 0 if is_flat else strategy.target(k).nearest(expected or (carried.position.side if carried else 0))
     if side in (0, expected):
         return expected, side, NEVER
     if side == strategy.state.signals[k].locked:
@@ -79,7 +82,26 @@ def close_gap(
         draft = size if may_increase(strategy, k, SIDE_OF[size.target]) else None
     else:
         draft = _to_side(strategy, k, reason) if size is None else _to_size(strategy, k, reason, size)
-    return () if draft is None else (strategy.derive(draft, cause),)
+    if draft is None or (
+        strategy.has_model and not isinstance(size, Size) and _wait_for_model(strategy, k, cause, draft)
+    ):
+        return ()
+    return (strategy.derive(draft, cause),)
+
+
+def _wait_for_model(strategy: Strategy, k: int, cause: Event, draft: TradeProposed) -> bool:
+    """Let an increase wait if the model has yet to answer the newest bar, and return whether it does.
+
+    A replay's answers never expire, and it leaves out those that repeat the last. So there the wait has an end.
+    """
+    view, last = strategy.view, strategy.state.model.answers[k]
+    until = view.market.seen.item(k, SEEN_AT) + LATENCY_NS if last.due == NEVER else NEVER
+    is_behind = strategy.answers.sides[k] and view.bars(k) > last.bars and cause.observed_at < until
+    if not is_behind or draft.target == "flat":
+        return False
+    last.awaited_until = last.awaited_until or until
+    strategy.state.model.due = min(strategy.state.model.due, until)
+    return True
 
 
 def close_gaps(strategy: Strategy, instruments: Iterable[str], cause: Event, reason: str = "") -> list[Event]:
@@ -249,9 +271,20 @@ def on_day_end(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Eve
     return close_gaps(strategy, strategy.view.risk.closes.changed, event)
 
 
-def on_breaker(strategy: Strategy, event: BreakerTripped | BreakerReset) -> list[Event]:
+def on_breaker_tripped(strategy: Strategy, event: BreakerTripped) -> list[Event]:
     """Close the positions that an open breaker with the action `close` covers, manual ones too."""
     view = strategy.view
     if all(each.effect != "flat" for each in view.risk.set_by("breaker")):
         return []
     return close_gaps(strategy, [name for name, k in view.index_of.items() if view.open_breaker(k, "flat")], event)
+
+
+def on_breaker_reset(strategy: Strategy, event: BreakerReset) -> list[Event]:
+    """Also enter where a bar has closed just as the breaker's time was up. The others are tried with their next bar."""
+    view, has_halted = strategy.view, event.action != "alert" and event.reason != "operator"
+    due = (
+        name
+        for name, k in view.index_of.items()
+        if view.open_breaker(k, "flat") or (has_halted and view.has_just_closed(k, event.observed_at))
+    )
+    return close_gaps(strategy, sorted(due), event)

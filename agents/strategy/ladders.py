@@ -28,14 +28,14 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
-from quorum.agents.state.strategy import Ladder, ManagedPosition, Rung, RungTrade
+from quorum.agents.state.strategy import Carried, Ladder, ManagedPosition, Rung, RungTrade
 from quorum.agents.strategy import exits
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, may_increase
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.decisions import BreakerReset, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.operations import AlertRaised
 
@@ -472,7 +472,7 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
     if event.adds or event.request or not (side and strategy.answers.sides[k]):
         return ()
     if carried := strategy.state.signals[k].carried_on(side):  # it belongs to no rung, and the rungs wait for its fill
-        ladder.trades[event.id] = RungTrade(side, carried.position.fraction, rests=False)
+        ladder.trades[event.id] = RungTrade(side, carried.wanted_by(ladder)[0], rests=False)
     if carried or not (rung := ladder.first(side)):
         return ()
     trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
@@ -497,16 +497,16 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
         if rung := ladder.rung_of(event.proposal):
             rung.trade, rung.sized = event.id, (trade.change, event.quantity) if event.adds_to and rung.rests else None
         elif carried := strategy.state.signals[k].carried_on(trade.side):
-            _reopen_rungs(ladder, trade, event, carried.quantity)
+            _reopen_rungs(ladder, trade, event, carried)
     return on_progress(strategy, event)
 
 
-def _reopen_rungs(ladder: Ladder, roll: RungTrade, approval: TradeApproved, quantity: Decimal) -> None:
-    """If several rungs have built more than one order may roll, give the last of them orders of their own again."""
-    if any(each.rests for each in ladder.rungs) and any(x.limit == "max_order_notional" for x in approval.clamps):
-        roll.change *= float(approval.quantity) / float(quantity)
+def _reopen_rungs(ladder: Ladder, roll: RungTrade, approval: TradeApproved, carried: Carried) -> None:
+    """If several orders have built more than one may roll, give the last rungs orders of their own again."""
+    if carried.position.increases and any(each.limit == "max_order_notional" for each in approval.clamps):
+        roll.change = carried.position.fraction * float(approval.quantity) / float(carried.quantity)
         for rung in ladder.rungs:
-            rung.is_done &= not (rung.increases and rung.rests and rung.fraction > roll.change)
+            rung.is_done &= not (rung.increases and rung.fraction > roll.change)
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
@@ -523,11 +523,12 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 
 
 def on_room_made(strategy: Strategy, event: Event) -> Iterable[Event]:
-    """End those waits, now that a halt is over or the limits have changed. Each is sized with the next bar."""
+    """End those waits, now that a halt is over or the limits have changed. Each is sized at a bar's close."""
     for k, ladder in enumerate(strategy.state.ladders.of):
         strategy.view.changed.add(k)
+        is_due = type(event) is BreakerReset and strategy.view.has_just_closed(k, event.observed_at)
         for rung in ladder.rungs:
-            rung.from_bar = min(rung.from_bar, strategy.view.bars(k) + 1) if rung.from_bar < NEVER else NEVER
+            rung.from_bar = min(rung.from_bar, strategy.view.bars(k) + (not is_due)) if rung.from_bar < NEVER else NEVER
             rung.sized = None
     return ()
 

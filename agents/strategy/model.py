@@ -1,7 +1,7 @@
 """Turns the answers of the book's `@model` into `PositionWanted`. The model runs elsewhere; its file is never loaded.
 
 An answer that repeats the last one changes nothing, so a replay may leave it out.
-A live answer expires, so a model that falls silent opens nothing.
+A live answer expires, so a model that falls silent opens nothing. Nor does anything open between a bar and its answer.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.graph import Wanted
 from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.gap import close_gap
 from quorum.agents.strategy.ladders import restate
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
@@ -38,13 +39,13 @@ def on_position_predicted(strategy: Strategy, event: PositionPredicted) -> Itera
     last, expires_at = state.answers[k], event.expires_at or NEVER
     if event.occurred_at < last.bar_at or expires_at <= event.observed_at:
         return ()
-    last.bar_at = event.occurred_at
+    last.bar_at, was_awaited, side = event.occurred_at, last.awaited_until, state.sides[k]
     _await(strategy, k, expires_at)
-    was_missed, last.is_missed = last.is_missed, False
+    was_missed, last.is_missed, answers = last.is_missed, False, list[Event]()
     if was_missed and not any(each.is_missed for each in state.answers):
-        alert = strategy.emit(AlertRaised, event, severity="info", text=f"{strategy.file} answers again")
-        return alert, *_follow(strategy, event, k)
-    return _follow(strategy, event, k)
+        answers.append(strategy.emit(AlertRaised, event, severity="info", text=f"{strategy.file} answers again"))
+    answers += _follow(strategy, event, k)
+    return [*answers, *close_gap(strategy, k, event)] if was_awaited and side == state.sides[k] else answers
 
 
 def _follow(strategy: Strategy, event: PositionPredicted, k: int) -> Iterable[Event]:
@@ -104,7 +105,10 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterator[Event]:
     """Drop expired answers. Alert once if bars keep closing; while the market is shut, no answer is owed."""
     state, now = strategy.state.model, event.observed_at
     for k, last in enumerate(state.answers):
-        if last.due <= now:
+        if 0 < last.awaited_until <= now:
+            _await(strategy, k, NEVER)
+            yield from close_gap(strategy, k, event)
+        elif last.due <= now:
             yield from _expire(strategy, event, k)
             last.due = now + strategy.book.features.bar_s * NS_PER_S
             if (missed := strategy.view.market.rows.item(k, BARS) - last.bars) >= MISSED_BARS:
@@ -114,13 +118,13 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterator[Event]:
                     " Until it does, it opens and closes nothing, and positions keep their stops; check the gateway"
                 )
                 yield strategy.emit(AlertRaised, event, severity="critical", text=text)
-            state.due = min(each.due for each in state.answers)
+            state.reset_due()
 
 
 def _await(strategy: Strategy, k: int, due: int) -> None:
-    answers = strategy.state.model.answers
-    answers[k].bars, answers[k].due = strategy.view.market.rows.item(k, BARS), due
-    strategy.state.model.due = min(each.due for each in answers)
+    last = strategy.state.model.answers[k]
+    last.bars, last.due, last.awaited_until = strategy.view.market.rows.item(k, BARS), due, 0
+    strategy.state.model.reset_due()
 
 
 def _expire(strategy: Strategy, cause: Event, k: int) -> Iterable[Event]:

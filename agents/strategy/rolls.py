@@ -8,26 +8,29 @@ an exit and then an ordinary proposal, so every limit applies and the book never
 from __future__ import annotations
 
 from collections.abc import Iterable
-from copy import deepcopy
 from decimal import Decimal, localcontext
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CONTEXT, ZERO, divide, exact, magnitude, multiply, subtract
+from quorum.agents.common.money import CONTEXT, ZERO, divide, magnitude, multiply
 from quorum.agents.common.position import sign
+from quorum.agents.common.rejections import When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import Roll
-from quorum.agents.state.strategy import Carried
+from quorum.agents.state.strategy import Carried, ExitMemory
 from quorum.agents.strategy import exits, ladders, model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.decisions import PositionWanted, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
+
+ENDED = "its trade has ended in the last contract"
+_SHORT_WAITS = When.NEXT_BAR, When.OTHER_BARS, When.EXIT, When.OPEN, When.NOT_REFUSED
 
 
 def successor(strategy: Strategy, k: int) -> int | None:
@@ -49,42 +52,52 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
 
 
 def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Event]:
-    """Note that the next contract's last turn is no longer the newer one."""
-    if (new := successor(strategy, strategy.index_of[event.key])) is not None:
-        strategy.state.signals[new].turned_from = None
+    """Note the time, to know later in which of two contracts the rule has turned last."""
+    k = strategy.index_of[event.key]
+    strategy.state.signals[k].turned_at = strategy.view.priced_at(k)
     return ()
 
 
 def _hand_over(strategy: Strategy, cause: Event, old: int, new: int) -> Iterable[Event]:
     """A rule keeps its signal in the new contract only if it has turned there first, since a cross comes only once."""
-    view, signal, side = strategy.view, strategy.state.signals[new], strategy.state.rule.sides[old]
-    spread, roll = (
-        subtract(exact(view.price(new)), exact(view.price(old))),
-        view.risk.expiry.rolls.get(view.instruments[old]),
-    )
-    with localcontext(CONTEXT):
-        signal.carried = _carried(strategy, old, new, spread) if roll and roll.quantity and not roll.is_manual else None
-    strategy.lock(new, strategy.state.signals[old].locked)
-    if side not in (None, signal.turned_from) and view.price(new):
-        return rule.hand_over(strategy, cause, old, new, float(spread))
-    locked = strategy.state.model.answers[old].locked
-    return _end_signal(strategy, cause, new, locked, locked)
+    state, expiry, key = strategy.state, strategy.view.risk.expiry, strategy.view.instruments[old]
+    signal, sides, roll = state.signals[new], state.rule.sides, expiry.rolls.get(key)
+    spread = expiry.spreads.get(key) if not strategy.runner or strategy.portfolio or sides[new] is not None else None
+    signal.carried = None
+    if spread and roll and roll.quantity and not roll.is_manual:
+        with localcontext(CONTEXT):
+            signal.carried = _carried(strategy, old, new, spread.amount)
+    strategy.lock(new, state.signals[old].locked)
+    if not strategy.runner or sides[old] is None:
+        locked = state.model.answers[old].locked
+        return _end_signal(strategy, cause, new, locked, locked)
+    locked = strategy.runner.locked_sides()[old]
+    if not spread:
+        return (rule.end(strategy, cause, new, ENDED, locked),) if locked or sides[new] else ()
+    is_ahead = signal.turned_from == sides[old] and signal.turned_at > state.signals[old].turned_at
+    return () if is_ahead and not locked else rule.hand_over(strategy, cause, old, new, float(spread.amount))
 
 
 def _carried(strategy: Strategy, old: int, new: int, spread: Decimal) -> Carried:
     """Return a position as if it had been opened in the new contract."""
     view, instrument = strategy.view, strategy.book.instruments[new]
-    was = deepcopy(strategy.state.exits.positions.get(view.instruments[old])) or exits.unmanaged(strategy, old)
+    was = strategy.state.exits.positions.get(view.instruments[old]) or exits.unmanaged(strategy, old)
     shift, ratio = was.side * spread, strategy.book.instruments[old].multiplier / instrument.multiplier
-    for memory in was.memories.values():
-        memory.prices = {name: price + shift for name, price in memory.prices.items()}
-        memory.quantities = {name: quantity * ratio for name, quantity in memory.quantities.items()}
+    memories = {
+        setting: ExitMemory(
+            {name: price + shift for name, price in memory.prices.items()},
+            {name: quantity * ratio for name, quantity in memory.quantities.items()},
+            dict(memory.numbers),
+        )
+        for setting, memory in was.memories.items()
+    }
     position = replace(
         was,
         **{name: getattr(was, name) + shift for name in ("first_price", "stop", "widest_stop", "added_at")},
         **{name: getattr(was, name) * ratio for name in ("largest", "untaken", "opening")},
         target_price=was.target_price + spread if was.target_price and was.target_price > ZERO else None,
         reverses_at=was.reverses_at and was.reverses_at + float(spread),
+        memories=memories,
         entries=[],
         widened=[],
         pauses={},
@@ -97,12 +110,20 @@ def _carried(strategy: Strategy, old: int, new: int, spread: Decimal) -> Carried
 
 
 def drop_unwanted(strategy: Strategy, entry: Event) -> Iterable[Event]:
-    """Forget a position between two contracts once the strategy would close it, or an operator has taken over."""
-    for k in strategy.view.changed:
-        signal = strategy.state.signals[k]
-        side = signal.carried.position.side if signal.carried else 0
-        if side and (side == signal.locked or strategy.target(k).nearest(side) != side or strategy.view.is_manual(k)):
-            _drop(strategy, k)
+    """Forget a position between two contracts once the book would close it, or an operator has taken over."""
+    view = strategy.view
+    for k in sorted(view.changed):
+        if carried := strategy.state.signals[k].carried:
+            side, is_barred = carried.position.side, view.is_manual(k) or view.kept_flat_by(k, but="roll")
+            if is_barred or side == strategy.state.signals[k].locked or strategy.target(k).nearest(side) != side:
+                _drop(strategy, k)
+    return ()
+
+
+def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
+    """Give up a roll that would have to wait long. If its side is still wanted afterwards, that is a new trade."""
+    if not event.request and proposed_again(event.reason) not in _SHORT_WAITS:
+        _drop(strategy, strategy.index_of[event.key])
     return ()
 
 
@@ -111,6 +132,7 @@ def _drop(strategy: Strategy, k: int) -> None:
     if signal.carried:
         ladders.start_over(strategy, k, signal.carried.position.side)
     signal.carried = None
+    strategy.view.changed.add(k)
 
 
 def on_order_canceled(strategy: Strategy, event: OrderCanceled) -> Iterable[Event]:
@@ -139,7 +161,8 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     carried.quantity = divide(multiply(most, closed.multiplier), opened.multiplier)
     if was := strategy.state.exits.positions.get(event.key):  # a reduction may have filled meanwhile
         carried.position.fraction = min(carried.position.fraction, was.fraction)
-    return close_gap(strategy, new, event, f"roll from {closed.id}", Size(carried.position.side, carried.quantity))
+    _, quantity = carried.wanted_by(strategy.state.ladders.of[new])
+    return close_gap(strategy, new, event, f"roll from {closed.id}", Size(carried.position.side, quantity))
 
 
 def _objection(strategy: Strategy, roll: Roll, old: int, new: int) -> str:
@@ -147,12 +170,15 @@ def _objection(strategy: Strategy, roll: Roll, old: int, new: int) -> str:
     view, side, signal = strategy.view, sign(roll.quantity), strategy.state.signals[new]
     would_close = view.kept_flat_by(new, but="roll") or strategy.target(new).nearest(side) != side
     is_wanted = signal.carried and strategy.target(old, side if strategy.runner else 0).nearest(side) == side
+    is_cold = strategy.state.rule.sides[old] is not None and strategy.state.rule.sides[new] is None
     objections = {
         "it was a manual trade; request it again": roll.is_manual,
         "its stop or target was reached first": roll.is_stopped,
         "something else has closed it first": not roll.closed,
         "an operator has requested `flat`": signal.locked == side,
-        "that contract has too few bars; check its feed": view.bars(new) < strategy.book.features.atr,
+        "that contract has too few bars; check its feed": is_cold or view.bars(new) < strategy.book.features.atr,
+        "the two had no prices of the same time; check their feeds": view.instruments[old]
+        not in view.risk.expiry.spreads,
         "the strategy would close that position at once": would_close,
         "the strategy no longer wants it": not is_wanted,
     }
@@ -175,9 +201,8 @@ def _end_trade(strategy: Strategy, cause: PositionChanged, old: int, new: int, r
 
 def _end_signal(strategy: Strategy, cause: Event, k: int, side: int, locked: int) -> Iterable[Event]:
     """End a side that the rule or the model wants. A model has no memory, so only a lock can end its signal."""
-    why = "its trade has ended in the last contract"
     if not side or strategy.answers.sides[k] != side:
         return ()
     if strategy.runner:
-        return (rule.end(strategy, cause, k, why, locked),)
-    return model.end(strategy, cause, k, why) if locked else ()
+        return (rule.end(strategy, cause, k, ENDED, locked),)
+    return model.end(strategy, cause, k, ENDED) if locked else ()

@@ -7,7 +7,7 @@ stops, the kill switch and a corrected file still work.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from math import ceil
 from typing import cast
 
@@ -19,7 +19,6 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import Position
-from quorum.agents.series.evaluate import Ladder
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
 from quorum.agents.series.published import ABOUT
@@ -37,6 +36,8 @@ from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
 
 NOT_SHORTABLE = "its short is left out, since the instrument is not shortable"
+SAME_TRADE_BARS = 3
+"""Number of bars by which a signal may come earlier in the next future, and still begin the same trade."""
 _NEW_WITH_EACH_BAR = "the price has passed the stop", "the price has passed the target"
 """Rejections for good that do not lock the side, since the rule's next answer may have other levels."""
 
@@ -69,7 +70,8 @@ def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted 
         if all(want.position <= 0.0 for want, _ in wants):
             return end(strategy, cause, k, NOT_SHORTABLE, locked=-1)  # no stop or target would ever end it
         wants, notes = [each for each in wants if each[0].position > 0.0], [NOT_SHORTABLE]
-    is_own, ladder.last = answer.last != ladder.last, answer.last  # a lapse turns the rule too
+    is_waiting = strategy.view.risk.constraint("roll", strategy.view.instruments[k])
+    turned_from, ladder.last = state.sides[k] if is_waiting and _needs_no_fills(strategy, answer) else None, answer.last
     position = ladders.restate(strategy, k, wants)
     is_turn, minutes = sign(position) != state.sides[k], max([0.0, *[want.minutes for want, _ in wants]])
     if is_turn or minutes not in (0.0, ladder.minutes):
@@ -77,28 +79,47 @@ def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted 
     if not is_turn:
         return None
     values = in_words(zip(dict(_runner(strategy).graph.shown), answer.shown, strict=True))
-    before = state.sides[k]
     turn = strategy.turn(cause, k, position, "; ".join(filter(None, (wants[0][1] if wants else "", *notes, values))))
-    if is_own and strategy.view.risk.constraint("roll", turn.key) and _needs_no_fills(strategy, wants):
-        strategy.state.signals[k].turned_from = before
+    strategy.state.signals[k].turned_from = turned_from
     return turn
 
 
-def _needs_no_fills(strategy: Strategy, wants: Ladder) -> bool:
-    """Return whether an answer means the same in a contract that is not traded."""
-    return _runner(strategy).graph.position is None and not any(want.limit or want.trigger for want, _ in wants)
+def _needs_no_fills(strategy: Strategy, answer: Answer) -> bool:
+    """Return whether an answer, and the one before, mean the same in a future that is not traded yet."""
+    ladder = strategy.state.ladders.of[answer.k]
+    wants = [each.want for each in ladder.rungs] + [want for want, _ in answer.ladder or ()]
+    has_lapsed, rests = answer.last == ladder.last, any(each.limit or each.trigger for each in wants)
+    return _runner(strategy).graph.position is None and not (rests or has_lapsed)
 
 
-def hand_over(strategy: Strategy, cause: Event, old: int, new: int, spread: float) -> Iterable[Event]:
-    """Make what the rule wants of a future what it wants of the next one, whose price is higher by `spread`."""
-    state, side = strategy.state.rule, strategy.state.rule.sides[old] or 0
-    _runner(strategy).hand_over(old, new, spread)
+def hand_over(strategy: Strategy, cause: Event, old: int, new: int, spread: float) -> Iterator[Event]:
+    """Make what the rule wants of a future what it wants of the next one, whose price is higher by `spread`.
+
+    Nobody knows which numbers in its `state` are prices. So the next contract keeps its own if it is in the same trade.
+    """
+    state, side, runner, view = (
+        strategy.state.rule,
+        strategy.state.rule.sides[old] or 0,
+        _runner(strategy),
+        strategy.view,
+    )
+    early = view.clocks[new].age(*(strategy.state.signals[k].turned_at for k in (new, old)))
+    is_same = (
+        state.sides[new] == side
+        and runner.graph.position is None
+        and early <= SAME_TRADE_BARS * runner.bar_s * NS_PER_S
+    )
+    runner.hand_over(old, new, spread, with_state=not is_same)
+    if runner.graph.memory is not None and side and spread and not is_same:
+        text = f"{strategy.file} takes its `state` from {view.instruments[old]}; prices in it are off by {-spread:+g}"
+        yield strategy.emit(AlertRaised, cause, view.instruments[new], severity="warning", text=text)
     ladders.hand_over(strategy, old, new, spread)
     state.ends_at[new] = state.ends_at[old]
     state.due = min(state.ends_at)
     position = side * (abs(strategy.state.ladders.of[new].last) or 1.0)
     why = f"as in {strategy.view.instruments[old]}, with prices moved by {spread:+g}"
-    return (strategy.turn(cause, new, position, why),) if side or state.sides[new] != side else ()
+    if side or state.sides[new] != side:
+        yield strategy.turn(cause, new, position, why)
 
 
 def _limit_time(strategy: Strategy, cause: Event, k: int, minutes: float) -> None:
@@ -203,10 +224,14 @@ def on_joined(strategy: Strategy, event: Event) -> Iterable[Event]:
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
-    """End positions whose time is up."""
-    if event.observed_at < strategy.state.rule.due:
+    """End positions whose time is up. The rule first sees a bar that ends with them, or it could enter again on it."""
+    state, now = strategy.state.rule, event.observed_at
+    if now < state.due:
         return ()
-    ended = [k for k, at in enumerate(strategy.state.rule.ends_at) if at <= event.observed_at]
+    for k, at in enumerate(state.ends_at):
+        if at <= now and strategy.view.awaits_bar(k, now):
+            state.ends_at[k] = now + NS_PER_S
+    state.due, ended = min(state.ends_at), [k for k, at in enumerate(state.ends_at) if at <= now]
     return [end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)]
 
 

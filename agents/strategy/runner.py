@@ -113,11 +113,11 @@ class RuleRunner:
             peak, bars = (before.peak, before.bars) if before.side == position.side else (position.entry, 0.0)
             values[k, columns] = position._replace(peak=peak, bars=bars)
 
-    def hand_over(self, old: int, new: int, spread: float) -> None:
-        """Give the rule in one future the `last`, the `state` and the `position` that it has in a cheaper one."""
+    def hand_over(self, old: int, new: int, spread: float, *, with_state: bool) -> None:
+        """Give the rule in one future the `last` and the `position` that it has in another, moved by the spread."""
         values, graph = self.rewind()[0], self.graph
         self.set_last(new, Wanted(*values[old, graph.offsets[-2] :].tolist()).restated(spread=spread))
-        if graph.memory is not None:
+        if with_state and graph.memory is not None:
             columns = slice(*graph.offsets[graph.memory : graph.memory + 2])
             values[new, columns] = values[old, columns]
         if graph.position is not None:

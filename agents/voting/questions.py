@@ -40,24 +40,35 @@ MAX_SEEN_TEXTS = 512
 def adapt(voting: Voting, before: Book) -> None:
     """Restart the schedule if its interval has changed, or if the book has only now begun to ask models."""
     if before.analysts.every_min != voting.book.analysts.every_min or not (before.asked and voting.book.asked):
-        voting.state.questions.due = NEVER
+        voting.state.questions.due, voting.state.questions.next_at = NEVER, 0
 
 
 def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
-    """Ask at each boundary of the interval about every instrument with new market data since its last question."""
-    state = voting.state.questions
-    now = event.observed_at
+    """Ask at each boundary of the interval about every instrument with new market data since its last question.
+
+    A live bar arrives just after its end, and one of ticks closes with the next tick. Its question waits for it,
+    unless it could then not be answered before the next.
+    """
+    state, view, now = voting.state.questions, voting.view, event.observed_at
     if state.due == NEVER:
         state.due = _before_opens(voting, now, (now // voting.every + 1) * voting.every)
-    elif now >= state.due:
+    if now < state.due:
+        return ()
+    if now < state.next_at:
+        due, next_at = [voting.index_of[key] for key in state.awaited if key in voting.index_of], state.next_at
+    else:
         boundary = max(now // voting.every + 1, -(-(now + voting.deadline) // voting.every)) * voting.every
-        state.due = _before_opens(voting, now, boundary)
-        seen, asked_at = voting.view.market.seen, state.asked_at
-        fresh = [index for index in voting.index_of.values() if seen.item(index, SEEN_AT) > asked_at.item(index)]
-        if voting.book.votes_on_weights:
-            return _ask_about_all(voting, event, fresh, "cadence")
-        return [request for index in fresh for request in _ask(voting, event, index, "cadence")]
-    return ()
+        due, next_at = [*voting.index_of.values()], _before_opens(voting, now, boundary)
+    again_at = now + NS_PER_S
+    can_wait = again_at + voting.deadline <= next_at
+    late = {k for k in due if can_wait and view.awaits_bar(k, now) and _is_voted_on(voting, k)}
+    late = set(due) if late and voting.book.votes_on_weights else late
+    state.awaited = [view.instruments[k] for k in sorted(late)]
+    state.due, state.next_at = (again_at, next_at) if late else (next_at, 0)
+    fresh = [k for k in due if k not in late and view.market.seen.item(k, SEEN_AT) > state.asked_at.item(k)]
+    if voting.book.votes_on_weights:
+        return _ask_about_all(voting, event, fresh, "cadence")
+    return [request for k in fresh for request in _ask(voting, event, k, "cadence")]
 
 
 def _before_opens(voting: Voting, now: int, boundary: int) -> int:

@@ -23,13 +23,12 @@ from quorum.reports.measures.answers import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRetrieved
-from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
+from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.archive.files import Place
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import REPLAYED, RunDir
-from quorum.strategies.model.predictor import LATENCY_NS
 
 NEVER_MS = 10 * 365 * 86_400_000
 """Latency of an answer that would have arrived after the end of the run."""

@@ -303,6 +303,7 @@ NEEDS = {
     "no exchange rate": "a recent price of the pair that converts its currency",
     "volatility is not measured yet": "more bars",
     "the price stands still": "a price that moves",
+    "waiting for the vote": "the answers to the question about this bar",
     "waiting for the other venues' bars": "the same bar from every venue",
     "waiting for an exit to make room": "an exit in another instrument to fill",
     "the old position is still closing": "the earlier orders to end",

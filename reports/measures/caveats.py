@@ -111,6 +111,8 @@ def _of_execution(book: Book) -> Iterator[str]:
         )
     if book.execution.style == "twap":
         yield "Without depth, orders do not move the market, so a run shows the delay of a TWAP, but not what it saves."
+    if any(each.roll_to for each in book.instruments):
+        yield "A roll enters the next contract once its exit has filled. On bars, it is out of the market for one bar."
     if book.execution.route:
         yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."
 
@@ -128,6 +130,11 @@ def _of_trained(book: Book, start: int) -> Iterator[str]:
 
 def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
     """Yield where a rule may not have done what its author expects."""
+    if watch.vetoed:
+        yield (
+            f"Entries that a vote canceled after they were sent: {watch.vetoed:,}. In an open market, a real market"
+            " order fills before the models answer; check that their latency is realistic."
+        )
     if watch.stop_waits:
         yield f"{watch.stop_waits}."
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):

@@ -15,7 +15,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.common.money import subtract
-from quorum.agents.common.rejections import When, proposed_again
+from quorum.agents.common.rejections import VETOED, When, proposed_again
 from quorum.agents.market.actions import NOT_APPLIED
 from quorum.agents.strategy.ladders import STOP_WAITS
 from quorum.agents.strategy.rule import NOT_SHORTABLE
@@ -173,6 +173,8 @@ class TradingWatch:
         """Numbers of entries that the position limit cut, and of shorts that the rule wanted and could not have."""
         self.cut_at_fill = 0
         """Number of entries that would have broken a limit at the price of their fill."""
+        self.vetoed = 0
+        """Number of entries that a vote has canceled."""
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
         self.stop_waits = ""
@@ -240,6 +242,7 @@ class TradingWatch:
 
     def on_order_canceled(self, event: OrderCanceled) -> None:
         self.missed += event.reason == PASSED
+        self.vetoed += event.reason == VETOED
         self.cut_at_fill += event.reason == AT_LIMIT
 
     def on_position_wanted(self, event: PositionWanted) -> None:
@@ -274,7 +277,7 @@ class TradingWatch:
         when = proposed_again(event.reason)
         if event.adds or (event.limit and when not in (When.EXIT, When.OTHER_BARS, When.NOT_REFUSED)):
             self.denied[event.limit or event.reason] += 1
-        if when is When.NOT_REFUSED:
+        if when in (When.NOT_REFUSED, When.VOTE):
             return
         if not self.refused:
             self._refused_from = event.observed_at

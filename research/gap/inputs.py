@@ -35,7 +35,7 @@ from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, Hi
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
-from quorum.schemas.events.predictions import PositionPredicted, Prediction
+from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import (
     InstructionPart,
@@ -47,7 +47,6 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
-from quorum.strategies.model.predictor import LATENCY_NS
 
 Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken | SeriesPublished
 

@@ -17,8 +17,8 @@ from quorum.research.gym.episode import POLICY, Episode, Info, Market, Observati
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.predictions import LATENCY_NS
 from quorum.storage.book.files import build_book
-from quorum.strategies.model.predictor import LATENCY_NS
 
 POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
 """What each discrete action asks for: short, flat, long."""

@@ -323,6 +323,12 @@ class Book(Section, frozen=True, kw_only=True):
         return self.strategy.rule.has_portfolio if isinstance(self.strategy.rule, Code) else self.votes_on_weights
 
     @property
+    def waits_for_votes(self) -> bool:
+        """Whether a rule's entries wait for the vote on their bar, because that takes at most a tenth of a bar."""
+        is_quick = 10 * self.analysts.deadline_s <= self.features.bar_s
+        return bool(self.analysts.models) and is_quick and not self.has_portfolio
+
+    @property
     def votes_on_weights(self) -> bool:
         """Whether the voters are asked about the portfolio as a whole."""
         return self.strategy.rule == "portfolio_vote"

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.fields import Name, Note, Score, TimeOrZero
+
+LATENCY_NS = 50 * NS_PER_MS
+"""Time from a bar to its answer in a replay."""
 
 
 class PositionPredicted(Event, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_sha256
@@ -28,15 +28,13 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, SeriesPublished
-from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
+from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.fields import as_name
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.features import DUE, FEATURES, FeatureRows, complete
 from quorum.strategies.model.fitted import SPOT_CHECKS, Fitted
 from quorum.strategies.runtime import UntrustedError
 
-LATENCY_NS = 50 * NS_PER_MS
-"""Time from a bar to its answer in a replay."""
 GRACE_NS = 10 * NS_PER_S
 """Time by which the next live answer may be late before the last one expires."""
 

@@ -297,3 +297,21 @@ def test_a_declined_stop_entry_is_not_asked_again_until_it_is_unlocked(trigger: 
     later = scene.send(decline(2, only(ConfirmationRequested, scene.send(bar(2, 100.0))).id))
     assert targets(later + scene.send(bar(3, 101.0), bar(4, 102.0), bar(5, 103.0))) == []
     assert targets(scene.send(unlock(5), bar(6, 103.0))) == ["short"]
+
+
+@pytest.mark.parametrize(("quiet_bars", "enters"), [(0, False), (1, True)])
+def test_a_flat_just_after_a_stop_keeps_the_rule_from_entering_again(*, quiet_bars: int, enters: bool) -> None:
+    code = rule_file("return last or (Want(LONG, stop=90) if bar.close == 100 else FLAT)")
+    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    orders = orders_in(scene.market([100.0]))
+    scene.send(filled(orders["entry"], 100), filled(orders["stop"], 90, minutes=1.5))
+    scene.market([95.0] * quiet_bars, 2)
+    assert bool(targets(scene.send(request(2.5, "flat")) + scene.market([100.0], 3))) == enters
+
+
+def test_a_reversal_that_the_rule_asks_for_during_a_manual_exit_is_no_new_signal() -> None:
+    code = rule_file("return Want(SHORT, trigger=90) if last else LONG")
+    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    fill_all(scene, scene.market([100.0]))
+    order = only(OrderRequested, scene.send(request(1.5, "flat"), bar(2, 100.0)))
+    assert targets(scene.send(filled(order, 100, minutes=2.1)) + scene.market([100.0] * 2, 3)) == []

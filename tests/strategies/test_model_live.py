@@ -123,9 +123,15 @@ def test_the_end_of_an_outage_is_no_signal_to_enter_again(tmp_path: Path, silent
     assert ORDER in (live.command(TradeRequested, instrument=key, target="flat") if by_hand else live.bars())
     live.fill()
     assert "TradeProposed" not in live.bars(4) + live.answer() + live.bars() + live.answer()
-    live.command(UnlockRequested, instrument=key)
-    assert ORDER not in live.command(TradeRequested, instrument=key, target="flat") + live.bars() + live.answer()
-    assert ORDER in live.command(UnlockRequested, instrument=key) + live.bars() + live.answer()
+    assert ORDER in live.command(UnlockRequested, instrument=key)
+
+
+def test_an_entry_waits_for_the_answer_to_the_newest_bar(tmp_path: Path) -> None:
+    live = Live(tmp_path)
+    live.command(BookPaused)
+    assert "TradeRejected" in live.bars() + live.answer()
+    assert ORDER not in live.command(BookResumed) + live.bars()
+    assert ORDER in live.answer()
 
 
 def test_the_end_of_an_outage_is_announced_once(tmp_path: Path) -> None:

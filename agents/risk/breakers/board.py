@@ -10,7 +10,7 @@ from quorum.agents.common.records import DAY_START, HIGHEST
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint, Effect
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerReset, BreakerTripped
@@ -121,12 +121,16 @@ def _reset(risk: Risk, cause: Event, opened: Constraint, reason: str) -> Event:
 
 
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
-    """Start a new day when one ends, and reset breakers whose time is up."""
+    """Start a new day when one ends, and reset breakers whose time is up, once the bars of that moment are in."""
     state, now = risk.state.breakers, event.observed_at
     if state.day_end == NEVER:
         state.day_end = risk.view.day_end(now)
         update_deadlines(risk)
     if now < state.due:
+        return ()
+    state.waits_until = now + NS_PER_S if risk.view.awaits_prices(now) else 0
+    if state.waits_until:
+        update_deadlines(risk)
         return ()
     if now >= state.day_end:
         state.day_end, state.is_new_day = risk.view.day_end(now), True
@@ -193,3 +197,4 @@ def update_deadlines(risk: Risk) -> None:
     state.day_at = state.day_end if is_watched and is_marked and state.due == NEVER else NEVER
     if is_watched:
         state.due = min(state.due, state.day_end)
+    state.due = max(state.due, state.waits_until)

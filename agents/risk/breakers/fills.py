@@ -9,11 +9,13 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from quorum.agents.common.limits import are_all_priced, is_later
+from quorum.agents.common.limits import are_all_priced
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.losses import check_losses
 from quorum.agents.risk.breakers.rolling import check_rolling_loss
+from quorum.agents.risk.breakers.windows import latest
+from quorum.agents.state.view import View
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderFilled
@@ -28,11 +30,18 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
 
 def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
     """Check equity, unless the prices of this moment are still arriving. The last of them checks it then."""
-    now, seen = event.observed_at, risk.view.market.seen
-    if not (is_later(now, seen, 0) or are_all_priced(-1, now, seen, risk.view.portfolio.exposures)):
+    if _are_arriving(risk.view, event.observed_at):
         return ()
     equity = _equity(risk)
     return [*check_losses(risk, event, equity), *check_rolling_loss(risk, event, equity)]
+
+
+def _are_arriving(view: View, now: int) -> bool:
+    """Return whether only some of the positions have the newest prices, and the others' are expected."""
+    seen, newest = view.market.seen, latest(view.market.seen)
+    if are_all_priced(-1, newest, seen, view.portfolio.exposures, view.entering):
+        return False
+    return newest >= now or view.awaits_prices(now)
 
 
 def _equity(risk: Risk) -> float:

@@ -13,7 +13,15 @@ import numpy as np
 
 from quorum.agents.common.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.agents.common.kernels import Specialized, in_place, inlined
-from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later, keeps_equity
+from quorum.agents.common.limits import (
+    are_all_priced,
+    equity_with,
+    fall_pct,
+    is_later,
+    keeps_equity,
+    last_moment,
+    moment_of,
+)
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import ROLLING, Constraint, Windows
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -77,10 +85,10 @@ def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float
 
 @inlined
 def latest(seen: Ints) -> int:
-    """Return when the last price of any instrument was observed."""
+    """Return the moment of the latest price of any instrument."""
     at = 0
     for k in range(len(seen)):
-        at = max(at, seen[k, 0])
+        at = max(at, last_moment(seen, k))
     return at
 
 
@@ -104,7 +112,7 @@ def measure(
     hi: int,
     windows: Windows,
     slot_ns: int,
-    account: tuple[Floats, float, Floats],
+    account: tuple[Floats, Ints, float, Floats],
     found: Breaches,
 ) -> int:
     """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does.
@@ -114,12 +122,12 @@ def measure(
     """
     kind, instrument, _, occurred_at, observed_at, values = frame
     moves, prices, seen, equities, last = windows
-    exposures, cash, foreign = account
+    exposures, entering, cash, foreign = account
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
     bounds = found.bounds
     bounds.fill(inf)
     found.at.fill(0)
-    peak_from, peak, whole, equity = NEVER, inf, False, 0.0
+    peak_from, peak, whole, equity, moment = NEVER, inf, False, 0.0, 0
     for i in range(lo, hi):
         k, now, trips = instrument[i], observed_at[i], False
         began = ended = min(occurred_at[i], now)  # a time in the future would block its slot
@@ -141,13 +149,14 @@ def measure(
             bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
-        is_same = i > lo and keeps_equity(k, now, observed_at[i - 1], exposures, foreign)
-        whole = whole if is_same else max_loss < inf and are_all_priced(k, now, seen, exposures)
-        if max_loss < inf and (whole or (not is_same and is_later(now, seen, seen[k, 0]))):
+        before, moment = moment, moment_of(ended, now)
+        is_same = i > lo and keeps_equity(k, moment, before, exposures, entering, foreign)
+        whole = whole if is_same else max_loss < inf and are_all_priced(k, moment, seen, exposures, entering)
+        if max_loss < inf and (whole or (not is_same and is_later(k, moment, seen, last_moment(seen, k)))):
             own = price if whole else prices[k]
             equity = equity if is_same else equity_with(k, own, prices, exposures, cash, foreign)
-            priced_at = now if whole else latest(seen)
-            if not whole and are_all_priced(-1, priced_at, seen, exposures):
+            priced_at = moment if whole else latest(seen)
+            if not whole and are_all_priced(-1, priced_at, seen, exposures, entering):
                 last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since
             else:
                 slot = priced_at // LOSS_SLOT_NS

@@ -14,7 +14,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.execution import LIQUIDATION, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from tests.agents.answers import accepted, canceled, filled, vote
-from tests.agents.builders import bar, clock, make_book, minutes_of
+from tests.agents.builders import bar, clock, make_book, minutes_of, pause, resume
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_derivatives import FAR, NEAR, future
 from tests.agents.test_manual import refusal, request, unlock
@@ -28,7 +28,7 @@ class Rolling(Scene):
         contracts = [future(NEAR, 30, roll_to=FAR), future(FAR, 900)]
         super().__init__(make_book(contracts, strategy=strategy, risk=risk, **sections))
         self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, key) for minute in range(1, 6) for key in (NEAR, FAR)))
-        orders = orders_in(self.send(vote(5, "BUY", NEAR)))
+        orders = orders_in(self.send(clock(5), vote(5, "BUY", NEAR)))
         self.stop, self.due = orders["stop"], minutes_of(self.desk.book.instruments[0].closes_at)
         self.send(accepted(self.stop), filled(orders["entry"], 100))
 
@@ -122,7 +122,20 @@ def test_a_later_time_for_the_roll_does_not_add_the_old_contract_to_the_new() ->
     assert not all_of(OrderRequested, [*desk.apply(clock(book.due + 1)), *desk.apply(bar(book.due + 2, 100, key=NEAR))])
 
 
-def test_a_stop_keeps_its_distance_in_a_dearer_contract() -> None:
+def test_a_stop_moves_by_the_spread_of_the_last_simultaneous_prices() -> None:
     book = Rolling()
-    book.send(bar(6, 104.0, key=NEAR), bar(6, 107.0, key=FAR))
+    book.send(bar(6, 104.0, key=NEAR), bar(6, 107.0, key=FAR), clock(6), bar(19, 110.0, key=NEAR))
     assert orders_in(book.send(filled(book.begin(), 104)))["stop"].trigger_price == 93
+
+
+def test_a_vote_after_a_halted_roll_begins_a_new_trade() -> None:
+    book = Rolling()
+    book.send(pause(book.due), filled(book.begin(), 100), resume(book.due + 1))
+    assert not rolled(book.send(bar(book.due + 2, 100.0, key=FAR)))
+    assert orders_in(book.send(vote(book.due + 2, "BUY", FAR)))["stop"].trigger_distance
+
+
+def test_nobody_enters_the_next_contract_while_the_old_one_is_closing() -> None:
+    book = Rolling()
+    book.begin()
+    assert not rolled(book.send(request(book.due, "long", instrument=FAR)))

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.running import continued
+from quorum.agents.running import continued, locked_in
 from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import Event, base_of
 from quorum.schemas.book.code import Code
@@ -232,6 +232,7 @@ def test_a_flat_between_two_attempts_to_enter_holds_until_it_is_unlocked() -> No
     scene = scene_of('return {"BTC": 0.5}', risk={"manual_trades": True})
     scene.send(canceled(only(OrderRequested, step(scene, 1))), request(1.5, "flat"))
     assert orders(step(scene, 2) + step(scene, 3)) == []
+    assert len([*locked_in(scene.desk)]) == 1
     assert orders(scene.send(unlock(3.5), clock(3.5)) + step(scene, 4)) == ["buy 500 BTC"]
 
 

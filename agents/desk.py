@@ -136,7 +136,7 @@ class Desk:
             limits=np.array(self.risk.loss_limits, np.float64),
             tripped=breakers.open_until,
             exposures=view.portfolio.exposures,
-            entering=view.entering,
+            fills_at=self.risk.fills_at,
             foreign=view.portfolio.foreign,
             periods=bar_periods(self.book),
         )
@@ -254,8 +254,8 @@ class Desk:
 
         A host that journals the clock itself may set `marks`, if `skips_marks_in`. The scan then handles the ticks that
         only mark equity, or start a day with that mark, so `until` must not be later than just after `dispatch_due`.
-        `mark_ticks` lists them, and the host must call `mark` before the next scan. After MAX_MARK_TICKS of them, a
-        scan may stop before a row that needs no answer.
+        `mark_ticks` lists them, and the host must call `mark` before the next scan. A scan also stops before a tick
+        that it cannot handle. `due` is then earlier than the returned row.
         """
         watch = self._every_row if self._has_market_handlers else watch or self._no_venue
         mark_at, day_at = (self.portfolio.state.due, self.risk.state.breakers.day_at) if marks else (NEVER, NEVER)

@@ -106,9 +106,9 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "ReviewRequested": (lessons,),
     "LessonApproved": (lessons,), "LessonDismissed": (lessons,),
     "ClockTicked": (rule.on_overdue, universe.on_time, lifecycle.cancel_leavers, gap.close_leavers, rule.on_joined,
-        outcomes.start, rounds, documents, questions, board, faults, recheck, lifecycle.cancel_oversized, constraints,
-        waits, screen, consensus, rule, model, votes.on_time, lessons, custom, decisions, schedules, Portfolio,
-        expiry.on_time, rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders, outcomes, weights),
+        outcomes.start, rounds, documents, questions, losses, board, faults, recheck, lifecycle.cancel_oversized,
+        constraints, waits, screen, consensus, rule, model, votes.on_time, lessons, custom, decisions, schedules,
+        Portfolio, expiry.on_time, rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders, outcomes, weights),
 }))
 LAST = rolls.drop_unwanted, ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake
 """These run last if a journal entry has changed an instrument. They start over whenever one of them emits something."""

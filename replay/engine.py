@@ -21,7 +21,6 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.scan.marks import MarkedSpan
-from quorum.agents.scan.rows import MAX_MARK_TICKS
 from quorum.formats import moment
 from quorum.replay.exchange.carry import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
@@ -170,8 +169,10 @@ class Engine:
                 if stop > lo:
                     exchange.absorb(frame, lo, stop)
                 lo = stop
-                if lo < n and times.item(lo) < until and len(noted) < MAX_MARK_TICKS:
-                    if lo != met and self._match_row(frame, lo):
+                if lo < n and times.item(lo) < until:
+                    if marks and lo != met and desk.due < times.item(lo):
+                        self._tick(desk.due)
+                    elif lo != met and self._match_row(frame, lo):
                         met = lo
                     else:
                         lo = self._process_row(frame, lo)

@@ -59,25 +59,34 @@ def last_moment(seen: Ints, k: int) -> int:
 
 
 @inlined
-def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats, entering: Ints) -> bool:
-    """Return whether every instrument held or entered, but the `k`-th, has a price from the moment `now` on.
+def latest(seen: Ints) -> int:
+    """Return the moment of the latest price of any instrument."""
+    at = 0
+    for k in range(len(seen)):
+        at = max(at, last_moment(seen, k))
+    return at
+
+
+@inlined
+def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats, fills_at: Ints) -> bool:
+    """Return whether every instrument held, but the `k`-th, has a price of the moment `now`, and no fill of it is due.
 
     Until then, equity mixes new prices with old ones, or lacks the fill of a hedge, and a loss may not be real. Bars
     of one time come in the order of their ids, which is mostly the book's, so the search starts at the end.
     """
     for j in range(len(exposures) - 1, -1, -1):  # a kernel has no generators
-        if j != k and (exposures[j] != 0.0 or entering[j]) and last_moment(seen, j) < now:
+        if fills_at[j] == now or (j != k and exposures[j] != 0.0 and last_moment(seen, j) < now):
             return False
     return True
 
 
 @inlined
-def keeps_equity(k: int, now: int, before: int, exposures: Floats, entering: Ints, foreign: Floats) -> bool:
+def keeps_equity(k: int, now: int, before: int, exposures: Floats, foreign: Floats) -> bool:
     """Return whether a row leaves equity and `are_all_priced` as the row before did, whose moment is `before`.
 
     Both take a pass over all instruments, which most rows of a large universe then do not need.
     """
-    return bool(now == before and exposures[k] == 0.0 and not entering[k] and len(foreign) == 0)
+    return bool(now == before and exposures[k] == 0.0 and len(foreign) == 0)
 
 
 @inlined

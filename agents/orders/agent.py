@@ -32,9 +32,8 @@ class Orders(Agent[OrdersState]):
         super().__init__(view, OrdersState(sides=[0] * len(view.instruments), done=OrderedDict()))
 
     def restored(self, reindex: Reindex) -> None:
-        """Keep the finished orders in a map that is quick to drop its oldest key, and derive `entering`."""
+        """Keep the finished orders in a map that is quick to drop its oldest key."""
         self.state.done = OrderedDict(self.state.done)
-        self.view.entering[:] = [*map(self._is_entering, self.index_of.values())]
 
     def adapt(self, before: Book) -> None:
         """Round stops and targets that may be requested again to the current tick sizes, or the venue rejects them."""
@@ -197,18 +196,11 @@ class Orders(Agent[OrdersState]):
         sides, listings = self.state.sides, self.listings[index]
         before, sides[index] = sides[index], self._expected_side(index, held)
         self.view.revalue(index, "orders")
-        self.view.entering[index] = self._is_entering(index)
         if len(listings) > 1:
             listed = (self._expected_side(k, held if k == index else self.view.portfolio.quantity(k)) for k in listings)
             sides[listings[0]] = next(filter(None, listed), 0)
         if sides[index] != before or len(listings) > 1:
             self.view.changed.update(listings)
-
-    def _is_entering(self, index: int) -> bool:
-        for order in self.state.working_in.get(index, {}).values():  # noqa: SIM110 - a generator is slow
-            if order.role == "entry" and not order.price:
-                return True
-        return False
 
     def _expected_side(self, index: int, held: Decimal) -> int:
         """Return the side of the last entry under way, or else that of the position unless an exit closes it."""

@@ -81,6 +81,8 @@ class Risk(Agent[RiskState]):
         limit = book.breakers.limit
         self.loss_limits = Limits(*(limit(name) or inf for name in ("drawdown", "daily_loss", "flash_move")))
         self.losses = Specialized(losses)
+        self.fills_at = np.zeros(n, np.int64)
+        """`FillsState.expected_at` for kernels, by index; 0 where there is none."""
         self.search, self.members = Search(book), members_of(book)
         self.functions = checks_in(runtime.load(book.risk.code)) if book.risk.code else []
         """The risk checks and breakers of the book's risk file."""
@@ -89,7 +91,8 @@ class Risk(Agent[RiskState]):
         self._follow_settings()
 
     def restored(self, reindex: Reindex) -> None:
-        """Apply the current settings."""
+        """Apply the current settings, and derive `fills_at`."""
+        self.fills_at[:] = [self.state.fills.expected_at.get(name, 0) for name in self.index_of]
         self._follow_settings()
 
     def _follow_settings(self) -> None:

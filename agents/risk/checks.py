@@ -319,7 +319,12 @@ def vote(entry: Entry) -> Reading | None:
     terms, view = entry.terms, entry.view
     if isinstance(terms, Sizing) or terms.request or terms.adds or terms.limit_price or terms.trigger_price:
         return None
-    return FAILED if view.vote_due(view.listings[entry.index][0], entry.now) and not entry.is_roll else None
+    lead = view.listings[entry.index][0]
+    wait = view.risk.constraint("refusal", view.instruments[lead])
+    if entry.is_roll or (wait and wait.reason == WAITING_FOR_EXITS):  # another wait would begin that one anew
+        return None
+    due = view.vote_due(lead, entry.now)
+    return FAILED if due and view.price_age(lead, due) <= view.risk.limits.max_price_age_s * NS_PER_S else None
 
 
 def old_position(entry: Entry) -> Reading | None:

@@ -37,8 +37,8 @@ class Arrays(NamedTuple):
     """Risk: times until which the breakers on drawdown and daily loss are open. One row."""
     exposures: Floats
     """Portfolio: units held, times the multiplier."""
-    entering: Ints
-    """Orders: see `View.entering`."""
+    fills_at: Ints
+    """Risk: see `Risk.fills_at`."""
     foreign: Floats
     """Portfolio: see `PortfolioState.foreign`."""
     periods: Periods

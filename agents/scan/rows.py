@@ -12,6 +12,7 @@ from quorum.agents.common.limits import (
     is_limited,
     keeps_equity,
     last_moment,
+    latest,
     losses,
     moment_of,
 )
@@ -49,7 +50,7 @@ def check(
     prices: Floats,
     seen: Ints,
     exposures: Floats,
-    entering: Ints,
+    fills_at: Ints,
     cash: float,
     foreign: Floats,
 ) -> tuple[float, float, int]:
@@ -60,8 +61,8 @@ def check(
     of the same moment. If one of them gets none, the equity so far is checked when time moves on.
     """
     equity, is_judged, now = 0.0, False, moment_of(times[0], times[1])
-    if is_limited(terms.limits) and not keeps_equity(k, now, last[2], exposures, entering, foreign):
-        if are_all_priced(k, now, seen, exposures, entering):
+    if is_limited(terms.limits) and not keeps_equity(k, now, last[2], exposures, foreign):
+        if are_all_priced(k, now, seen, exposures, fills_at):
             equity, is_judged = equity_with(k, row.price, prices, exposures, cash, foreign), True
         elif is_later(k, now, seen, last[1]):
             equity, is_judged = equity_with(k, last[0], prices, exposures, cash, foreign), True
@@ -86,13 +87,13 @@ def wakes(row: Features, terms: Terms) -> int:
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
     """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, entering, foreign, periods = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, fills_at, foreign, periods = state
     k = instrument[i]
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings), sessions)
     times, last = (occurred_at[i], observed_at[i]), (prices[k], last_moment(seen, k), 0)
     peak, equity, broken = check(
-        row, k, times, last, marks[HIGHEST], terms, prices, seen, exposures, entering, cash, foreign
+        row, k, times, last, marks[HIGHEST], terms, prices, seen, exposures, fills_at, cash, foreign
     )
     store_row(rows, k, row)
     store_seen(seen, k, observed_at[i], kind[i], number[i], int(values[i, 5]), occurred_at[i])
@@ -112,7 +113,7 @@ def skip_rows(
     Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, entering, foreign, periods = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, fills_at, foreign, periods = state
     fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
@@ -120,7 +121,7 @@ def skip_rows(
     while i < hi and instrument[i] == k and observed_at[i] < before:
         after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
         times = occurred_at[i], observed_at[i]
-        high, _, broken = check(after, k, times, last, peak, terms, prices, seen, exposures, entering, cash, foreign)
+        high, _, broken = check(after, k, times, last, peak, terms, prices, seen, exposures, fills_at, cash, foreign)
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
             break
@@ -133,7 +134,7 @@ def skip_rows(
                 break
             times = occurred_at[i], observed_at[i]
             high, _, broken = check(
-                after, k, times, last, peak, terms, prices, seen, exposures, entering, cash, foreign
+                after, k, times, last, peak, terms, prices, seen, exposures, fills_at, cash, foreign
             )
             if broken:
                 break
@@ -159,9 +160,17 @@ def note(buffer: MarkBuffer, n: int, row: int, tick: int, rows: Floats) -> None:
 
 
 @inlined
-def begin_day(state: Arrays, cash: float) -> None:
-    """Record the book's equity at midnight."""
-    state.marks[DAY_START] = equity_with(0, state.prices[0], state.prices, state.exposures, cash, state.foreign)
+def begin_day(state: Arrays, cash: float, now: int) -> bool:
+    """Record the book's equity at midnight. Return False instead if it breaks a limit, which risk has to answer."""
+    equity, terms = (
+        equity_with(0, state.prices[0], state.prices, state.exposures, cash, state.foreign),
+        terms_of(0, state),
+    )
+    is_checked = are_all_priced(-1, latest(state.seen), state.seen, state.exposures, state.fills_at)
+    if not is_checked and losses(equity, state.marks[HIGHEST], terms.day_start, terms.limits, terms.open_until, now):
+        return False
+    state.marks[DAY_START] = equity
+    return True
 
 
 @in_place
@@ -178,7 +187,7 @@ def scan(
 
     The span is its first row, its end row, its end time, and a row at which to stop, as for the book's rule. The timers
     are the time and the interval of the next equity mark, and the start of the next day, or NEVER if a breaker has to
-    be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another one.
+    be reset then. The scan notes the clock tick of each mark, and ends early before one that it cannot handle.
 
     Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
     whether that row may affect a working order.
@@ -198,7 +207,8 @@ def scan(
         if noted == len(buffer.ticks):
             break
         if day_at == mark_at:  # a day begins at a mark
-            begin_day(state, cash)
+            if not begin_day(state, cash, day_at):
+                break
             day_at += NS_PER_DAY
         note(buffer, noted, i, mark_at, state.rows)
         mark_at, noted = mark_at + mark_every, noted + 1

@@ -135,6 +135,8 @@ class FillsState(State, kw_only=True):
 
     at: np.ndarray
     prices: np.ndarray
+    expected_at: dict[str, int] = {}
+    """While a market order has no fill: the end of the next bar. A simulated fill comes just before or after it."""
 
 
 class SlippageState(State, kw_only=True):

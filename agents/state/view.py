@@ -9,8 +9,6 @@ from itertools import chain
 from math import fsum
 from typing import Literal, NamedTuple, get_args
 
-import numpy as np
-
 from quorum.agents.common.bars import LATE_BAR_S, Forming, routing_deadline
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
 from quorum.agents.common.frame import BAR, Floats
@@ -84,8 +82,6 @@ class View:
 
         It is the one thing that every agent writes: each adds the instruments that it changes.
         """
-        self.entering = np.zeros(len(self.instruments), np.int64)
-        """For kernels: 1 where an entry works that waits for no price. `orders` derives it from its state."""
         self._totals: dict[object, RunningTotal] = {}
         self._readers: dict[str, list[RunningTotal]] = defaultdict(list)
         """The totals that depend on positions, and those that depend on orders."""
@@ -283,7 +279,7 @@ class View:
 
     def awaits_prices(self, now: int) -> bool:
         """Return whether a bar has just ended that will value a position, or may show the fill of an entry."""
-        at_stake = *self.portfolio.invested, *np.flatnonzero(self.entering).tolist()
+        at_stake = *self.portfolio.invested, *self.orders.busy
         return any(self.market.seen.item(k, SEEN_KIND) == BAR and self.awaits_bar(k, now) for k in at_stake)
 
     def vote_due(self, index: int, now: int) -> int:

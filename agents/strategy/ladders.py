@@ -475,6 +475,8 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
         ladder.trades[event.id] = RungTrade(side, carried.wanted_by(ladder)[0], rests=False)
     if carried or not (rung := ladder.first(side)):
         return ()
+    if rung.trade and strategy.view.orders.sides[k] == side:  # two waits have ended at once, and risk rejects this one
+        return ()
     trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
     rung.trade, rung.is_done, earlier = event.id, False, None if event.either_side else ladder.levels
     if not event.either_side:

@@ -219,6 +219,10 @@ def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentS
     yield Obstacle("rule", sentence, call.id, "strategy.rule")
     if _is_manual(timeline, timeline.get(held.position_event)):
         yield Obstacle("position", "This is a manual trade, which the portfolio leaves alone.", held.position_event)
+    elif weight and not held.quantity and (closed := timeline.get(held.position_event)) and closed.seq > call.seq:
+        yield Obstacle(
+            "position", "It was closed since. After a stop or a `flat`, it waits for new weights.", closed.id
+        )
     if not weight:
         return
     scaled = timeline.after(call.seq - 1, 1, (PortfolioScaled,)) + timeline.up_to(state.seq, 1, (PortfolioScaled,))
@@ -248,7 +252,7 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
     grounds = held.wanted if is_advisory else held.signal
     retried_by = state.at - (RETRY_S + book.features.bar_s) * NS_PER_S
     if held.refusal and not held.refusal.adds and _still_counts(held.refusal, grounds, retried_by):
-        yield _shown_by("risk", held.refusal, "That was the last attempt to enter.", setting_of(held.refusal.limit))
+        yield _shown_by("risk", held.refusal, "That was the latest attempt to enter.", setting_of(held.refusal.limit))
         return
     recent: list[PositionChanged | OrderRejected] = timeline.up_to(
         state.seq, RECENT_ORDERS, (PositionChanged, OrderRejected)

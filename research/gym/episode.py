@@ -37,7 +37,8 @@ from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderRejected
-from quorum.schemas.events.predictions import PositionPredicted
+from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted
+from quorum.schemas.fields import LATEST_NS
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.log import NoLog
 
@@ -163,6 +164,8 @@ class Episode(Backtest):
         super().__init__(book, data, sink=NoLog(self._follow), predictor=lambda _: None)  # the policy answers
         self._market, self._point, self._last = market, first, last
         self._decision_ns, self._digest = decision_ns, model_sha256(book, POLICY)
+        self._is_slow = decision_ns > LATENCY_NS
+        """Whether the book would take silence for a repeated action too soon. It then gets each one, as if live."""
         self._observer, self._watch = Observer(self.desk), TradingWatch()
         self._wanted, self._equity, self._rejected = 0.0, book.cash, ""
         self._last_command_at = max((each.observed_at for each in inputs if isinstance(each, Command)), default=0)
@@ -172,7 +175,7 @@ class Episode(Backtest):
 
     def step(self, position: float) -> Step:
         """Ask for a position from -1 to 1, and replay up to the next candle."""
-        if position != self._wanted:
+        if position != self._wanted or self._is_slow:
             self._want(position)
         self._point, self._rejected = self._point + 1, ""
         next(self._running)
@@ -203,6 +206,7 @@ class Episode(Backtest):
                 observed_at=self.now + self._decision_ns,
                 model_sha256=self._digest,
                 position=position,
+                expires_at=LATEST_NS if self._is_slow else 0,
             )
         )
 

@@ -190,7 +190,7 @@ def test_a_question_cites_only_earlier_events_on_its_own_instrument() -> None:
     ):
         sent[event.id] = event
         scene.send(event)
-    requests = {request.instrument: request for request in all_of(VerdictRequested, scene.send(clock(15)))}
+    requests = {request.instrument: request for request in all_of(VerdictRequested, scene.send(clock(15.1)))}
     price, texts = prompt_of(requests[BTC])
     assert [text.cites for text in texts] == ["news-4-0", "tweet-2-0"], "newest first, its own alone"
     assert price.cites == "theirs"

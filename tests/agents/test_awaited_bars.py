@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.strategies.runtime import REPLAY
 from tests.agents.answers import filled
@@ -69,3 +70,15 @@ def test_a_schedule_goes_on_although_some_bar_is_always_on_its_way() -> None:
         for child in all_of(OrderRequested, scene.send(late(minute, 59.5, 100.0, BTC), clock(minute + 1.49))):
             scene.send(filled(child, 100, minutes=minute + 1.5))
     assert scene.desk.portfolio.state.quantity(0) == 100
+
+
+@pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.parametrize("prices", [(110.0, 110.0), (110.0, 100.0)])
+def test_a_hedge_is_judged_once_the_fills_after_its_bars_are_in(step: int, prices: tuple[float, float]) -> None:
+    names, code = LISTINGS[::2], rule_file("return LONG if bar.instrument else SHORT")
+    scene = Scene(rule_book(code, names, breakers={"max_drawdown_pct": 0.5}), REPLAY)
+    orders = all_of(OrderRequested, scene.send(*(bar(1, 100.0, key=name) for name in names)))
+    for seconds, (order, price) in enumerate([*zip(orders, prices, strict=True)][::step], 1):
+        fill = replace(filled(order, 100, minutes=2 + seconds / 60), occurred_at=at(1))
+        scene.send(late(2, seconds, price, order.key), fill)
+    assert bool(all_of(BreakerTripped, scene.emitted)) == (prices[0] != prices[1])

@@ -99,7 +99,9 @@ def run_with_scans(book: Book, frame: Frame, random: Random) -> Host:
         until = desk.dispatch_due + 1 if desk.dispatch_due < NEVER else NEVER
         stop = desk.scan(frame, lo, hi, until, no_venue(book), marks=True)
         host.record_marks(lo, stop)
-        if stop < hi and times[stop] < until and len(desk.mark_ticks.rows) < MAX_MARK_TICKS:
+        if stop < hi and desk.due < times[stop] < until:
+            host.apply(host.clock(desk.due))
+        elif stop < hi and times[stop] < until:
             host.apply_row(stop)
             stop += 1
         lo = stop

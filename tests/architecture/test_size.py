@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_720,
+    "agents": 27_320,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_880,
@@ -16,14 +16,14 @@ BUDGETS = {
     "examples": 1_060,
     "quorum": 930,
     "replay": 8_650,
-    "reports": 9_860,
+    "reports": 9_880,
     "research": 9_190,
-    "schemas": 7_180,
+    "schemas": 7_190,
     "storage": 5_290,
     "strategies": 2_730,
     "streams": 18_950,
     "testkit": 6_520,
-    "tests": 105_200,
+    "tests": 105_430,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

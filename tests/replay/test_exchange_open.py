@@ -252,11 +252,11 @@ def story(run: Run, names: tuple[str, str]) -> list[tuple[object, ...]]:
 
 
 def test_instrument_names_do_not_change_fills_in_a_joint_crash() -> None:
-    """The breaker trips on the first one's bar, which closes together with the bar that filled the second one."""
+    """The first one's bar breaks the limit, and closes together with the bar that filled the second one."""
     names = ("A/USD@x", "B/USD@x")
     first, second = market(names), market((names[1], names[0]))
     assert any(isinstance(event, BreakerTripped) for event in first.events)
-    assert any(isinstance(event, CancelRequested) for event in first.events), "the entry was not known to be filled"
+    assert not any(isinstance(event, CancelRequested) for event in first.events), "the breaker waits for that fill"
     assert story(first, names) == story(second, (names[1], names[0]))
 
 

@@ -35,7 +35,7 @@ def test_the_golden_session_replays_byte_for_byte(tmp_path: Path) -> None:
 
 def test_the_golden_session_passes_its_audit() -> None:
     audited = _audit(SESSION)
-    assert audited == (191, 228, 196)
+    assert audited == (197, 228, 206)
 
 
 def _audit(run: Path) -> tuple[int, int, int]:

@@ -107,9 +107,9 @@ def test_audit_passes_after_the_run_that_supplied_verdicts_is_replaced(tmp_path:
     run_of(second, verdicts=first)
     assert len(audit(second).trusted) == 2
     run_of(first, end_ns=_end_of(first) - 60 * NS_PER_MIN)
-    assert audit(second).derived_events == 196
+    assert audit(second).derived_events == 206
     run_of(second, verdicts=second)
-    assert audit(second).derived_events == 196
+    assert audit(second).derived_events == 206
 
 
 def _end_of(run: Path) -> int:
@@ -217,7 +217,7 @@ def live_run(root: Path) -> Path:
 def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_path: Path) -> None:
     run = live_run(tmp_path)
     audited = audit(run)
-    assert (audited.journal_entries, audited.market_events, audited.derived_events) == (419, 0, 196)
+    assert (audited.journal_entries, audited.market_events, audited.derived_events) == (425, 0, 206)
     assert "fills came from outside" in " ".join(audited.trusted)
     assert audit(run, SESSION / "archive") == audited
     path = run / "log" / f"{JOURNAL}.jsonl"
@@ -253,8 +253,8 @@ def test_audit_counts_lost_events_although_an_entry_has_their_number_and_time(tm
     orders = [*map(decode, path.read_bytes().splitlines())]
     lost, coinciding = replace(orders[0], observed_at=1), replace(orders[-1], id="other")
     for events, error in (
-        ([lost, coinciding, *orders], r"^the journal lacks .* 2 in orders.jsonl.* 196 other events"),
-        (orders[1:], r"^the log lacks .* 1 in orders.jsonl.* 195 other events"),
+        ([lost, coinciding, *orders], r"^the journal lacks .* 2 in orders.jsonl.* 206 other events"),
+        (orders[1:], r"^the log lacks .* 1 in orders.jsonl.* 205 other events"),
         ([coinciding, *orders], "^orders.jsonl differs"),
         (orders[::-1], "^orders.jsonl differs"),
     ):

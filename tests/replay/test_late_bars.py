@@ -11,10 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
+from quorum.connectors.voters.__init__ import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.run import offline_voters
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
@@ -89,3 +89,11 @@ def test_a_model_that_is_held_up_trades_like_the_same_rule(tmp_path: Path) -> No
     model = load_book(write_model(tmp_path, "size * (strength > 50)", "rsi(2)", **settings))
     code = rule_file("return strength > 50", "strength=rsi(2)")
     assert decisions(model) == decisions(replace(model, strategy=replace(model.strategy, rule=code)))
+
+
+def test_a_days_loss_counts_although_another_position_has_no_bar() -> None:
+    book = rule_book(rule_file("return LONG"), (BTC, ETH), breakers={"max_daily_loss_pct": 0.5}, **HOURLY)
+    bars = [bar(60 * hour, 100.0, key=name, interval_s=3600) for hour in (1, 2) for name in (BTC, ETH)]
+    bars += [bar(60 * hour, 90.0, interval_s=3600) for hour in (24, 25)]
+    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    assert run.desk.view.open_breaker(0, "no_increase") == "daily_loss"

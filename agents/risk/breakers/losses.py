@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.limits import are_all_priced, fall_pct, latest
 from quorum.agents.common.money import ZERO, subtract
 from quorum.agents.common.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, HIGHEST, RETURN
 from quorum.agents.common.snapshot import NEVER
@@ -17,6 +17,7 @@ from quorum.agents.risk.breakers.board import trip, update_deadlines
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached
 
 
@@ -46,6 +47,20 @@ def on_row(risk: Risk, k: int, event: Event, bits: int, equity: float) -> Iterat
     yield from _trip_losses(risk, event, bits, equity)
     if bits & FLASH_MOVE:
         yield from trip(risk, event, "flash_move", 100.0 * abs(risk.view.market.rows.item(k, RETURN)))
+
+
+def is_unchecked(risk: Risk) -> bool:
+    """Return whether the scan has yet to check equity at the newest prices, as some of their moment are missing."""
+    seen = risk.view.market.seen
+    return not are_all_priced(-1, latest(seen), seen, risk.view.portfolio.exposures, risk.fills_at)
+
+
+def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
+    """Check a day's last prices before the next day begins, even if others are missing, as those of a closed market."""
+    state, view, now = risk.state.breakers, risk.view, event.observed_at
+    is_over = now >= max(state.day_end, state.due) and risk.book.breakers.max_daily_loss_pct is not None
+    is_due = is_over and is_unchecked(risk) and not view.awaits_prices(now)
+    return check_losses(risk, event, view.float_equity()) if is_due else ()
 
 
 def check_losses(risk: Risk, cause: Event, equity: float) -> Iterator[Event]:

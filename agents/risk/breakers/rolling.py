@@ -124,5 +124,5 @@ def _measure(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
         search.found.is_open.fill(0)
         for cell, _ in search.open:
             search.found.is_open[cell] = 1
-    account = portfolio.exposures, risk.view.entering, portfolio.cash_float, portfolio.foreign
+    account = portfolio.exposures, risk.fills_at, portfolio.cash_float, portfolio.foreign
     return search.measure.call(frame.columns, lo, hi, windows, search.slot_ns, account, search.found)

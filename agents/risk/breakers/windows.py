@@ -20,6 +20,7 @@ from quorum.agents.common.limits import (
     is_later,
     keeps_equity,
     last_moment,
+    latest,
     moment_of,
 )
 from quorum.agents.common.snapshot import NEVER
@@ -84,15 +85,6 @@ def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float
 
 
 @inlined
-def latest(seen: Ints) -> int:
-    """Return the moment of the latest price of any instrument."""
-    at = 0
-    for k in range(len(seen)):
-        at = max(at, last_moment(seen, k))
-    return at
-
-
-@inlined
 def is_calm(high: float, low: float, limit_pct: float) -> bool:
     """Return whether no fall or rise between these bounds can break a limit, with room to spare for rounding."""
     return 100.001 * (high - low) < limit_pct * low
@@ -122,7 +114,7 @@ def measure(
     """
     kind, instrument, _, occurred_at, observed_at, values = frame
     moves, prices, seen, equities, last = windows
-    exposures, entering, cash, foreign = account
+    exposures, fills_at, cash, foreign = account
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
     bounds = found.bounds
     bounds.fill(inf)
@@ -150,13 +142,13 @@ def measure(
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
         before, moment = moment, moment_of(ended, now)
-        is_same = i > lo and keeps_equity(k, moment, before, exposures, entering, foreign)
-        whole = whole if is_same else max_loss < inf and are_all_priced(k, moment, seen, exposures, entering)
+        is_same = i > lo and keeps_equity(k, moment, before, exposures, foreign)
+        whole = whole if is_same else max_loss < inf and are_all_priced(k, moment, seen, exposures, fills_at)
         if max_loss < inf and (whole or (not is_same and is_later(k, moment, seen, last_moment(seen, k)))):
             own = price if whole else prices[k]
             equity = equity if is_same else equity_with(k, own, prices, exposures, cash, foreign)
             priced_at = moment if whole else latest(seen)
-            if not whole and are_all_priced(-1, priced_at, seen, exposures, entering):
+            if not whole and are_all_priced(-1, priced_at, seen, exposures, fills_at):
                 last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since
             else:
                 slot = priced_at // LOSS_SLOT_NS

@@ -26,7 +26,7 @@ from quorum.agents.orders.agent import Orders
 from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import BREAKER_MODULES, board, losses, rolling
+from quorum.agents.risk.breakers import BREAKER_MODULES, board, losses, rolling, takes_ticks
 from quorum.agents.rollout.agent import Rollout, panel_of
 from quorum.agents.scan.layout import UNBOUNDED, Arrays, MarkBuffer, MarkTicks, Watch
 from quorum.agents.scan.marks import MarkedSpan
@@ -44,7 +44,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.control import ClockTicked, clock_tick
+from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -94,7 +94,7 @@ class Desk:
         self._last = self._bound(LAST)
         self._has_market_handlers = any(kind in self._routes for kind in MARKET_EVENTS)
         """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
-        has_timed_breaker = any(handler.__module__ in BREAKER_MODULES for handler, _ in self._routes[ClockTicked])
+        has_timed_breaker = any(takes_ticks(each) for each in BREAKER_MODULES if each not in self._off)
         self.can_skip_marks = EquityMarked not in self._routes and not has_timed_breaker
         """Whether a scan may pass equity marks and their clock ticks, which then reach no handler."""
         self._has_windows = rolling.__name__ not in self._off
@@ -235,7 +235,7 @@ class Desk:
     # Market data, in frames
 
     def skips_marks_in(self, frame: Frame) -> bool:
-        """Return whether a scan of this frame may handle marks. It would begin a day without waiting for late bars."""
+        """Return whether a scan of this frame may handle marks. It cannot wait for late bars at midnight."""
         if not self.can_skip_marks or self.book.breakers.max_daily_loss_pct is None:
             return self.can_skip_marks
         rows = (

@@ -30,7 +30,7 @@ from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import actions as risk_actions
 from quorum.agents.risk import closes, constraints, custom, decisions, expiry, recheck, scaling, universe, widening
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, breakers_first, faults, losses, rolling
+from quorum.agents.risk.breakers import board, breakers_first, faults, fills, losses, rolling
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Gates, Handler, by_name
@@ -106,9 +106,10 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "ReviewRequested": (lessons,),
     "LessonApproved": (lessons,), "LessonDismissed": (lessons,),
     "ClockTicked": (rule.on_overdue, universe.on_time, lifecycle.cancel_leavers, gap.close_leavers, rule.on_joined,
-        outcomes.start, rounds, documents, questions, losses, board, faults, recheck, lifecycle.cancel_oversized,
-        constraints, waits, screen, consensus, rule, model, votes.on_time, lessons, custom, decisions, schedules,
-        Portfolio, expiry.on_time, rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders, outcomes, weights),
+        outcomes.start, rounds, documents, questions, fills.on_overdue, losses, board, faults, recheck,
+        lifecycle.cancel_oversized, constraints, waits, screen, consensus, rule, model, votes.on_time, lessons, custom,
+        decisions, schedules, Portfolio, expiry.on_time, rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders,
+        outcomes, weights),
 }))
 LAST = rolls.drop_unwanted, ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake
 """These run last if a journal entry has changed an instrument. They start over whenever one of them emits something."""

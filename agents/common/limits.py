@@ -4,13 +4,9 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.records import DAILY_LOSS, DRAWDOWN, Limits
-from quorum.schemas.base import NS_PER_S
-
-_LATE_NS = LATE_BAR_S * NS_PER_S
 
 
 @in_place
@@ -45,11 +41,8 @@ def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: f
 
 @inlined
 def moment_of(occurred_at: int, observed_at: int) -> int:
-    """Return the moment that a price belongs to: its source's time, unless that is a minute old, or in the future.
-
-    Live bars of one moment arrive one by one.
-    """
-    return occurred_at if 0 < observed_at - occurred_at < _LATE_NS else observed_at
+    """Return a price's time at its source, but none in the future. Live bars of one moment arrive one by one."""
+    return min(occurred_at, observed_at)
 
 
 @inlined
@@ -69,12 +62,12 @@ def latest(seen: Ints) -> int:
 
 @inlined
 def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats, fills_at: Ints) -> bool:
-    """Return whether every instrument held, but the `k`-th, has a price of the moment `now`, and no fill of it is due.
+    """Return whether no fill of the moment `now` is expected, and each position but the `k`-th has a price of it.
 
     Until then, equity mixes new prices with old ones, or lacks the fill of a hedge, and a loss may not be real. Bars
     of one time come in the order of their ids, which is mostly the book's, so the search starts at the end.
     """
-    for j in range(len(exposures) - 1, -1, -1):  # a kernel has no generators
+    for j in range(len(exposures) - 1, -1, -1):
         if fills_at[j] == now or (j != k and exposures[j] != 0.0 and last_moment(seen, j) < now):
             return False
     return True

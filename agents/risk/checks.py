@@ -323,8 +323,7 @@ def vote(entry: Entry) -> Reading | None:
     wait = view.risk.constraint("refusal", view.instruments[lead])
     if entry.is_roll or (wait and wait.reason == WAITING_FOR_EXITS):  # another wait would begin that one anew
         return None
-    due = view.vote_due(lead, entry.now)
-    return FAILED if due and view.price_age(lead, due) <= view.risk.limits.max_price_age_s * NS_PER_S else None
+    return FAILED if view.vote_due(lead, entry.now) else None
 
 
 def old_position(entry: Entry) -> Reading | None:

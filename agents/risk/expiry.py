@@ -11,13 +11,14 @@ from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Roll, Spread
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
 
-SPREAD_BARS = 30
-"""Number of bars before a roll at which its spread is measured. The next contract often trades only now and then."""
+SPREAD_BARS, SPREAD_HOURS = 30, 96
+"""Numbers of bars, and of hours, before a roll at which its spread is measured. The next contract often trades only now
+and then, and the roll may fall on a long weekend."""
 
 
 def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
@@ -25,9 +26,12 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     view, state, now = risk.view, risk.state.expiry, event.observed_at
     closes_at, before = {each.id: each.closes_at for each in risk.book.instruments if each.expiry}, state.expiring
     bar_ns = risk.book.features.bar_s * NS_PER_S
+    grids = (bar_ns, SPREAD_BARS), (60 * NS_PER_MIN, SPREAD_HOURS if bar_ns < NS_PER_DAY else 0)
     coming = {each.id: each.closes_at for each in risk.book.instruments if each.roll_to and each.id not in before}
     for name, at in coming.items():
-        if at <= now or max(state.due, at - SPREAD_BARS * bar_ns) <= now:
+        if type(event) is BookChanged:  # it may name another contract, or another time
+            state.spreads.pop(name, None)
+        if at <= now or max(state.due, at - max(step * count for step, count in grids)) <= now:
             _measure_spread(risk, name, max(bar_ns, NS_PER_MIN))
     state.expiring = [
         name for name, at in closes_at.items() if at <= now or (name in before and _holds_successor(risk, name))
@@ -42,7 +46,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     for name in [*state.rolls]:
         _release(risk, name, now)
     waits = (risk.book.instruments[risk.index_of[name]].expires_at for name, x in state.rolls.items() if not x.quantity)
-    samples = (at - min((at - now - 1) // bar_ns, SPREAD_BARS) * bar_ns for at in coming.values() if at > now)
+    samples = (at - min((at - now - 1) // step, n) * step for at in coming.values() if at > now for step, n in grids)
     state.due = min((at for at in (*closes_at.values(), *waits, *samples) if at > now), default=NEVER)
     return ()
 

@@ -128,8 +128,8 @@ class RollingState(State, kw_only=True):
         return Windows(self.moves, self.prices, self.seen, self.equities.reshape(1, -1), self.equity)
 
 
-class FillsState(State, kw_only=True):
-    """By instrument, the time and the price of its last fill."""
+class FillsState(Timed, kw_only=True):
+    """By instrument, the time and the price of its last fill. `due` is when to look for the expected ones."""
 
     by_instrument = ("at", "prices")
 

@@ -59,7 +59,7 @@ class Signal(msgspec.Struct, gc=False):
     turned_at: int = 0
     """In a book with futures: the time of the price at which the strategy file last turned."""
     turned_from: int | None = None
-    """For a future that is not traded yet: the side that it left then, if no fill could have changed that answer."""
+    """For a future that is not traded yet: the rule's side before that turn; None if the turn depended on fills."""
 
     def carried_on(self, side: int) -> Carried | None:
         """Return `carried` if it is on this side."""

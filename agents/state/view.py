@@ -258,7 +258,7 @@ class View:
 
     @property
     def bar_grace_ns(self) -> int:
-        """For how long a bar and a timer count as simultaneous: a tenth of a bar, and a minute at most.
+        """For how long a bar and a timer count as simultaneous: a tenth of a bar in whole seconds, at most 60.
 
         In a replay, a bar precedes the clock tick of its end. Live, it arrives a little after it.
         """
@@ -283,9 +283,10 @@ class View:
         return any(self.market.seen.item(k, SEEN_KIND) == BAR and self.awaits_bar(k, now) for k in at_stake)
 
     def vote_due(self, index: int, now: int) -> int:
-        """Return by when the scheduled question about an instrument will be decided; 0 unless it is due or open."""
+        """Return until when to wait for a question that is due or open: its deadline, or a stale price. Else 0."""
         state, key, settings = self.voting, self.instruments[index], self.book.analysts
         until = now - now % (settings.every_min * NS_PER_MIN) + self.bar_grace_ns + settings.deadline_s * NS_PER_S
+        until = min(until, now + (self.risk.limits.max_price_age_s - 1) * NS_PER_S - self.price_age(index, now))
         is_due = key in state.questions.awaited or now >= max(state.questions.due, state.questions.next_at)
         searched = (each.draft for each in state.documents.open.values())
         questions = chain[OpenQuestion | QuestionAsked](

@@ -220,7 +220,7 @@ class Strategy(Agent[StrategyState]):
         return _with_percents(draft, terms, fill, side) if terms.has_levels else draft
 
     def _rolled(self, draft: TradeProposed, k: int, carried: Carried, own: float | None) -> TradeProposed:
-        """Return the proposal that opens a rolled position again, at the market, with any levels set meanwhile.
+        """Return the proposal that opens a rolled position again, at the market, with the rule's newest prices.
 
         The book's `own` distance counts only if it has no stop. No level lies below one tick.
         """

@@ -280,7 +280,7 @@ def on_breaker_tripped(strategy: Strategy, event: BreakerTripped) -> list[Event]
 
 
 def on_breaker_reset(strategy: Strategy, event: BreakerReset) -> list[Event]:
-    """Also enter where a bar has closed just as the breaker's time was up. The others are tried with their next bar."""
+    """Close what other breakers still cover. Retry the entries whose bar has just closed; others wait for the next."""
     view, has_halted = strategy.view, event.action != "alert" and event.reason != "operator"
     due = (
         name

@@ -504,7 +504,7 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
 
 
 def _reopen_rungs(ladder: Ladder, roll: RungTrade, approval: TradeApproved, carried: Carried) -> None:
-    """If several orders have built more than one may roll, give the last rungs orders of their own again."""
+    """If `max_order_notional` has cut the roll of a position with adds, reopen the rungs that it does not cover."""
     if carried.position.increases and any(each.limit == "max_order_notional" for each in approval.clamps):
         roll.change = carried.position.fraction * float(approval.quantity) / float(carried.quantity)
         for rung in ladder.rungs:

@@ -59,7 +59,10 @@ def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Ev
 
 
 def _hand_over(strategy: Strategy, cause: Event, old: int, new: int) -> Iterable[Event]:
-    """A rule keeps its signal in the new contract only if it has turned there first, since a cross comes only once."""
+    """Copy the position, the locks and the rule's signal to the next contract.
+
+    A rule that has already turned there keeps that signal: averages that crossed earlier will not cross again.
+    """
     state, expiry, key = strategy.state, strategy.view.risk.expiry, strategy.view.instruments[old]
     signal, sides, roll = state.signals[new], state.rule.sides, expiry.rolls.get(key)
     spread = expiry.spreads.get(key) if not strategy.runner or strategy.portfolio or sides[new] is not None else None
@@ -146,7 +149,7 @@ def on_order_canceled(strategy: Strategy, event: OrderCanceled) -> Iterable[Even
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
     """Once the old contract is closed, ask for the same position in the next one, or say why not."""
     old, roll = strategy.index_of[event.key], strategy.view.risk.expiry.rolls.get(event.key)
-    if event.quantity:
+    if event.quantity:  # a roll into this contract is complete
         strategy.state.signals[old].carried = None
     if event.quantity or not roll or (new := successor(strategy, old)) is None:
         return ()

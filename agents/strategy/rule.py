@@ -97,12 +97,8 @@ def hand_over(strategy: Strategy, cause: Event, old: int, new: int, spread: floa
 
     Nobody knows which numbers in its `state` are prices. So the next contract keeps its own if it is in the same trade.
     """
-    state, side, runner, view = (
-        strategy.state.rule,
-        strategy.state.rule.sides[old] or 0,
-        _runner(strategy),
-        strategy.view,
-    )
+    state, runner, view = strategy.state.rule, _runner(strategy), strategy.view
+    side = state.sides[old] or 0
     early = view.clocks[new].age(*(strategy.state.signals[k].turned_at for k in (new, old)))
     is_same = (
         state.sides[new] == side

@@ -51,7 +51,7 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     min_step_atr: AverageRanges = 0.25
     """Smallest move of a trailing stop, in ATRs."""
     max_hold_min: Annotated[Minutes | None, ExitRow("moves.time_limit", plans_ahead=True)] = None
-    """Trading time after which a position is closed, in minutes. A roll into the next future starts it again."""
+    """Trading time after which a position is closed, in minutes."""
     take_profits: Annotated[
         tuple[TakeProfit, ...], ExitRow("moves.take_profits", needs_stop=True, plans_ahead=True)
     ] = ()

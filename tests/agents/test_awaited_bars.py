@@ -81,4 +81,5 @@ def test_a_hedge_is_judged_once_the_fills_after_its_bars_are_in(step: int, price
     for seconds, (order, price) in enumerate([*zip(orders, prices, strict=True)][::step], 1):
         fill = replace(filled(order, 100, minutes=2 + seconds / 60), occurred_at=at(1))
         scene.send(late(2, seconds, price, order.key), fill)
+    scene.send(clock(2.05))
     assert bool(all_of(BreakerTripped, scene.emitted)) == (prices[0] != prices[1])

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_320,
+    "agents": 27_360,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_880,

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
-from quorum.connectors.voters.__init__ import offline_voters
+from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

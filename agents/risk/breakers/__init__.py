@@ -10,9 +10,15 @@ from importlib import import_module
 
 from quorum.agents.state.agent import Handler
 from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.events.control import ClockTicked
 
 BREAKER_MODULES = tuple(dict.fromkeys(f"{__name__}.{row.module}" for row in BREAKERS.values() if row.module))
 """The modules that the table names, in its order."""
+
+
+def takes_ticks(module: str) -> bool:
+    """Return whether one of them lists a handler of clock ticks, and so needs every one."""
+    return ClockTicked in import_module(module).HANDLERS
 
 
 def breakers_first(rows: dict[str, tuple[Handler, ...]]) -> dict[str, tuple[Handler, ...]]:

@@ -194,7 +194,7 @@ def update_deadlines(risk: Risk) -> None:
     state.open_until[:] = NEVER if find(risk, "drawdown") else 0, daily_until
     is_marked = NS_PER_DAY % (book.mark_every_min * NS_PER_MIN) == 0 and not risk.view.day_calendar
     is_watched = book.breakers.max_daily_loss_pct is not None
-    state.day_at = state.day_end if is_watched and is_marked and state.due == NEVER else NEVER
+    state.day_at = state.day_end if is_watched and is_marked and state.due == NEVER and not state.waits_until else NEVER
     if is_watched:
         state.due = min(state.due, state.day_end)
     state.due = max(state.due, state.waits_until)

@@ -21,7 +21,6 @@ from quorum.agents.common.limits import (
     keeps_equity,
     last_moment,
     latest,
-    moment_of,
 )
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import ROLLING, Constraint, Windows
@@ -85,6 +84,15 @@ def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float
 
 
 @inlined
+def last_observed(seen: Ints) -> int:
+    """Return when the last price of any instrument was observed."""
+    at = 0
+    for k in range(len(seen)):
+        at = max(at, seen[k, 0])
+    return at
+
+
+@inlined
 def is_calm(high: float, low: float, limit_pct: float) -> bool:
     """Return whether no fall or rise between these bounds can break a limit, with room to spare for rounding."""
     return 100.001 * (high - low) < limit_pct * low
@@ -141,17 +149,16 @@ def measure(
             bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
-        before, moment = moment, moment_of(ended, now)
+        before, moment = moment, ended
         is_same = i > lo and keeps_equity(k, moment, before, exposures, foreign)
         whole = whole if is_same else max_loss < inf and are_all_priced(k, moment, seen, exposures, fills_at)
         if max_loss < inf and (whole or (not is_same and is_later(k, moment, seen, last_moment(seen, k)))):
             own = price if whole else prices[k]
             equity = equity if is_same else equity_with(k, own, prices, exposures, cash, foreign)
-            priced_at = moment if whole else latest(seen)
-            if not whole and are_all_priced(-1, priced_at, seen, exposures, fills_at):
+            if not whole and are_all_priced(-1, latest(seen), seen, exposures, fills_at):
                 last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since
             else:
-                slot = priced_at // LOSS_SLOT_NS
+                slot = (now if whole else last_observed(seen)) // LOSS_SLOT_NS
                 remember(equities, 0, slot - 1, last[0], last[0])  # it held until just before, even over a weekend
                 remember(equities, 0, slot, equity, equity)
                 last[0], peak = equity, max(peak, equity, last[0])

@@ -289,8 +289,8 @@ def test_close_ends_flat_despite_a_manual_position_and_a_fill_that_crosses_the_c
     request = make_input(TradeRequested, 1, "book", operator="ann", instrument=BTC, target="long", stop_price=70.0)
     stage.send(filled(all_of(OrderRequested, stage.send(request))[-1], 100))
     entry = stage.order(1, key=ETH)
-    first = only(OrderRequested, stage.send(bar(2, 95.0), bar(3, 95.0)))
-    second = only(OrderRequested, stage.send(canceled(entry, 3), filled(entry, 100, "120", 3)))
+    first = only(OrderRequested, stage.send(bar(2, 95.0), clock(2)))
+    second = only(OrderRequested, stage.send(canceled(entry, 2), filled(entry, 100, "120", 2)))
     stage.send(filled(first, 95), filled(second, 100))
     assert [stage.desk.portfolio.state.quantity(k) for k in (0, 1)] == [Decimal(0)] * 2
 

@@ -115,6 +115,6 @@ LAST = rolls.drop_unwanted, ladders.follow, stops.follow, schedules.advance, rul
 """These run last if a journal entry has changed an instrument. They start over whenever one of them emits something."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
     custom.adapt, Risk.adapt, rule.adapt, weights.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
-    documents.adapt, Portfolio.adapt)
+    documents.adapt, rolls.adapt, Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 # fmt: on

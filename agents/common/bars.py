@@ -121,3 +121,11 @@ def routing_deadline(observed_at: int) -> int:
     """Return until when a routed symbol's other bars are awaited: a whole second, at least 1 s later, in ns."""
     rounded_up_s = (observed_at + NS_PER_S - 1) // NS_PER_S
     return (rounded_up_s + 1) * NS_PER_S
+
+
+def grace_ns(bar_s: int) -> int:
+    """Return for how long a bar and a timer count as simultaneous: a tenth of a bar in whole seconds, at most 60.
+
+    In a replay, a bar precedes the clock tick of its end. Live, it arrives a little after it.
+    """
+    return min(bar_s // 10, LATE_BAR_S) * NS_PER_S

@@ -9,7 +9,7 @@ from itertools import chain
 from math import fsum
 from typing import Literal, NamedTuple, get_args
 
-from quorum.agents.common.bars import LATE_BAR_S, Forming, routing_deadline
+from quorum.agents.common.bars import LATE_BAR_S, Forming, grace_ns, routing_deadline
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
 from quorum.agents.common.frame import BAR, Floats
 from quorum.agents.common.limits import equity_with, fall_pct
@@ -74,6 +74,7 @@ class View:
         traded = {each: None for each, listed in zip(self.calendars, book.instruments, strict=True) if listed.traded}
         self.day_calendar = next(iter(traded)) if len(traded) == 1 else None
         """The calendar of daily limits, if all traded instruments share one. Otherwise days end at midnight UTC."""
+        self.bar_grace_ns = grace_ns(book.features.bar_s)
         self.distinct_clocks = tuple(dict.fromkeys(self.clocks))
         self.states: dict[str, State] = {}
         """Every agent's state by its name, also those of optional agents."""
@@ -255,14 +256,6 @@ class View:
     def price_age(self, index: int, now: int) -> int:
         """Return the trading time since an instrument's last price occurred, in ns."""
         return self.clocks[index].age(self.priced_at(index), now)
-
-    @property
-    def bar_grace_ns(self) -> int:
-        """For how long a bar and a timer count as simultaneous: a tenth of a bar in whole seconds, at most 60.
-
-        In a replay, a bar precedes the clock tick of its end. Live, it arrives a little after it.
-        """
-        return min(self.book.features.bar_s // 10, LATE_BAR_S) * NS_PER_S
 
     def awaits_bar(self, index: int, now: int) -> bool:
         """Return whether a bar has just ended, and what closes it may still come. Archived bars are never late."""

@@ -22,6 +22,7 @@ from quorum.agents.strategy import exits, ladders, model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import PositionWanted, TradeRejected
@@ -65,7 +66,7 @@ def _hand_over(strategy: Strategy, cause: Event, old: int, new: int) -> Iterable
     """
     state, expiry, key = strategy.state, strategy.view.risk.expiry, strategy.view.instruments[old]
     signal, sides, roll = state.signals[new], state.rule.sides, expiry.rolls.get(key)
-    spread = expiry.spreads.get(key) if not strategy.runner or strategy.portfolio or sides[new] is not None else None
+    spread = expiry.spreads.get(key) if not strategy.runner or sides[new] is not None else None
     signal.carried = None
     if spread and roll and roll.quantity and not roll.is_manual:
         with localcontext(CONTEXT):
@@ -123,6 +124,14 @@ def drop_unwanted(strategy: Strategy, entry: Event) -> Iterable[Event]:
     return ()
 
 
+def adapt(strategy: Strategy, before: Book) -> None:
+    """Give up a roll whose two contracts no longer follow each other."""
+    links = {(each.id, each.roll_to) for each in strategy.book.instruments}
+    for each in before.instruments:
+        if each.roll_to and each.roll_to in strategy.index_of and (each.id, each.roll_to) not in links:
+            _drop(strategy, strategy.index_of[each.roll_to])
+
+
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
     """Give up a roll that would have to wait long. If its side is still wanted afterwards, that is a new trade."""
     if not event.request and proposed_again(event.reason) not in _SHORT_WAITS:
@@ -174,14 +183,14 @@ def _objection(strategy: Strategy, roll: Roll, old: int, new: int) -> str:
     would_close = view.kept_flat_by(new, but="roll") or strategy.target(new).nearest(side) != side
     is_wanted = signal.carried and strategy.target(old, side if strategy.runner else 0).nearest(side) == side
     is_cold = strategy.state.rule.sides[old] is not None and strategy.state.rule.sides[new] is None
+    has_spread = view.instruments[old] in view.risk.expiry.spreads
     objections = {
         "it was a manual trade; request it again": roll.is_manual,
         "its stop or target was reached first": roll.is_stopped,
         "something else has closed it first": not roll.closed,
         "an operator has requested `flat`": signal.locked == side,
         "that contract has too few bars; check its feed": is_cold or view.bars(new) < strategy.book.features.atr,
-        "the two had no prices of the same time; check their feeds": view.instruments[old]
-        not in view.risk.expiry.spreads,
+        "the two had no prices of the same time; check their feeds": not has_spread,
         "the strategy would close that position at once": would_close,
         "the strategy no longer wants it": not is_wanted,
     }

@@ -9,7 +9,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import close_gap
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusReached
@@ -24,7 +24,7 @@ def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterabl
     k, votes = strategy.index_of[event.instrument], strategy.state.votes
     votes.pop(event.instrument, None)
     votes[event.instrument] = event
-    _schedule_expiry(strategy, event.observed_at)
+    _schedule_expiry(strategy)
     strategy.view.changed.add(k)
     if strategy.book.strategy.mode != "advisory":
         strategy.lock(k, 0)
@@ -33,18 +33,14 @@ def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterabl
 
 def on_model_stage_changed(strategy: Strategy, event: ModelStageChanged) -> Iterable[Event]:
     """Drop every vote that rests on a model which no longer votes."""
-    _drop(strategy, [name for name, vote in strategy.state.votes.items() if is_voided(vote, event)], event.observed_at)
+    _drop(strategy, [name for name, vote in strategy.state.votes.items() if is_voided(vote, event)])
     return ()
 
 
 def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> Iterable[Event]:
-    """Drop every vote that has expired. It still counts for a bar that ends with it."""
-    state, view, now = strategy.state, strategy.view, event.observed_at
-    if now >= state.due:
-        expired = [name for name in state.votes if _expiry(strategy, name) <= now]
-        _drop(strategy, [name for name in expired if not view.awaits_bar(view.index_of[name], now)], now)
-        if any(name in state.votes for name in expired):
-            state.due = now + NS_PER_S
+    """Drop every vote that has expired."""
+    if event.observed_at >= strategy.state.due:
+        _drop(strategy, [name for name in strategy.state.votes if _expiry(strategy, name) <= event.observed_at])
     return ()
 
 
@@ -57,15 +53,15 @@ def adapt(strategy: Strategy, before: Book) -> None:
     _schedule_expiry(strategy)
 
 
-def _drop(strategy: Strategy, instruments: Iterable[str], now: int) -> None:
+def _drop(strategy: Strategy, instruments: Iterable[str]) -> None:
     for name in instruments:
         del strategy.state.votes[name]
         strategy.view.changed.add(strategy.index_of[name])
-    _schedule_expiry(strategy, now)
+    _schedule_expiry(strategy)
 
 
-def _schedule_expiry(strategy: Strategy, now: int = 0) -> None:
-    """Ask for a clock tick when the first vote expires, but not in the past."""
+def _schedule_expiry(strategy: Strategy) -> None:
+    """Ask for a clock tick when the first vote expires."""
     state, view = strategy.state, strategy.view
     oldest: dict[Clock, str] = {}
     for name in state.votes:
@@ -73,8 +69,6 @@ def _schedule_expiry(strategy: Strategy, now: int = 0) -> None:
         if len(oldest) == len(view.distinct_clocks):
             break
     state.due = min([_expiry(strategy, name) for name in oldest.values()], default=NEVER)
-    if state.due <= now:
-        state.due = now + view.has_ticked(now)
 
 
 def _expiry(strategy: Strategy, instrument: str) -> int:

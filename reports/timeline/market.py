@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -94,6 +94,14 @@ class Prices:
         """Return when the event in a row occurred, in ns."""
         return int(self._ints.item(OCCURRED_AT, row))
 
+    def bar_ns(self, row: int) -> int:
+        """Return the length of the bar in a row; 0 for a tick."""
+        return int(self._floats.item(INTERVAL_NS, row)) if self._ints.item(KIND, row) == BAR else 0
+
+    def moments(self, rows: Ints) -> Ints:
+        """Return the moments of some rows, as `agents.common.limits.moment_of` does."""
+        return np.asarray(np.minimum(self._ints[OCCURRED_AT, rows], self._ints[OBSERVED_AT, rows]))
+
     def event(self, row: int, book: str) -> Event:
         """Return the event in a row, with the id that Quorum's own feeds would give it."""
         seq, observed_at, occurred_at, kind, number = self._ints[:, row : row + 1]
@@ -143,13 +151,17 @@ class Market(dict[str, Prices]):
     def __init__(self) -> None:
         self.series: Mapping[str, Published] = {}
         """The published numbers of a run's archive."""
-        self._seqs, self._times = array("q", [0]), array("q", [0])
-        """Of the events of all instruments, so that no search depends on how many those are."""
+        self._seqs, self._times, self._moments, self._latest = (array("q", [0]) for _ in range(4))
+        """Of the events of all instruments, so that no search depends on how many those are. `_latest` is the running
+        maximum of the moments."""
 
     def extend(self, frame: Frame, seqs: Ints, bar_ns: int) -> None:
         """Append a frame whose rows have these journal positions."""
         self._seqs.frombytes(seqs.astype(np.int64).tobytes())
         self._times.frombytes(frame.observed_at.tobytes())
+        moments = np.minimum(frame.occurred_at, frame.observed_at)
+        self._moments.frombytes(moments.tobytes())
+        self._latest.frombytes(np.maximum.accumulate(np.maximum(moments, self._latest[-1])).tobytes())
         self.series, order = frame.series, frame.instrument.argsort(kind="stable")
         ends = np.bincount(frame.instrument).cumsum()
         for instrument, rows in zip(frame.instruments, np.split(order, ends[:-1]), strict=False):
@@ -162,7 +174,7 @@ class Market(dict[str, Prices]):
     def forget_before(self, seq: int) -> None:
         """Drop the events before a journal position, except those that set the prices there."""
         old = slice(1, bisect_right(self._seqs, seq) - 1)
-        del self._seqs[old], self._times[old]
+        del self._seqs[old], self._times[old], self._moments[old], self._latest[old]
         for prices in self.values():
             prices.forget_before(seq)
 
@@ -197,18 +209,25 @@ class Market(dict[str, Prices]):
         return self._times[bisect_right(self._seqs, seq, 1) - 1]
 
     def is_checked(self, held: Iterable[str], after: int, until: int) -> bool:
-        """Return whether prices between two journal entries begin a new instant, or complete one for all of `held`."""
+        """Return whether prices between two journal entries begin a new moment, or complete one for all of `held`."""
         lo, hi = bisect_right(self._seqs, after, 1) - 1, bisect_right(self._seqs, until, 1) - 1
-        now, known = self._times[hi], (self[name] for name in held if name in self)
-        return lo < hi and (self._times[lo] < now or all(x.times.item(x.row_at(until)) == now for x in known))
+        if lo >= hi or self._latest[lo] < self._latest[hi]:
+            return lo < hi
+        now, known = min(self._moments[lo + 1 : hi + 1]), (self[name] for name in held if name in self)
+        return all(each.occurred_at(each.row_at(until)) >= now for each in known)
 
     def highest_value(
-        self, exposures: Sequence[Exposure], last: Mapping[str, float], after: int, until: int
+        self,
+        exposures: Sequence[Exposure],
+        last: Mapping[str, float],
+        after: int,
+        until: int,
+        unfilled: Collection[int],
     ) -> float | None:
         """Return the highest value of positions at the prices between two journal entries; None if there are none.
 
-        It counts the values that the drawdown breaker checks; see `agents.scan.rows.weigh`. `last` has the
-        prices at `after` that a corporate action may have restated.
+        It counts the values that the drawdown breaker checks; see `agents.scan.rows.check`. `last` has the
+        prices at `after` that a corporate action may have restated, and `unfilled` the moments that lack a fill.
         """
         held = {each.instrument for each in exposures if each.instrument}
         needed = held.union(pair for each in exposures for pair, _ in each.pairs)
@@ -216,23 +235,23 @@ class Market(dict[str, Prices]):
         lo, hi = bisect_right(self._seqs, after, 1), bisect_right(self._seqs, until, 1)
         if lo >= hi or not all(spans.get(name, (0, 0))[0] for name in needed):
             return None
-        if not exposures:
+        if not (exposures or unfilled):
             return 0.0
-        if len(self) == 1 and not exposures[0].pairs:
+        if len(self) == 1 and not unfilled and not exposures[0].pairs:
             [(exposure, name, _)] = exposures
             return float((exposure * self[name].prices[slice(*spans[name])]).max())
-        seqs, times = np.array(self._seqs[lo:hi]), np.array(self._times[lo - 1 : hi])
-        is_later = times[1:] > times[:-1]
-        matters = is_later | (seqs == seqs[0])  # any other row repeats a value, unless it prices something needed
+        seqs, times = np.array(self._seqs[lo:hi]), np.array(self._moments[lo - 1 : hi])
+        is_later = times[1:] > np.array(self._latest[lo - 1 : hi - 1])
+        matters = (times[1:] != times[:-1]) | (seqs == seqs[0])  # others repeat a value, unless they are needed prices
         for name in needed:
             matters[seqs.searchsorted(self[name].seqs[slice(*spans[name])])] = True
-        seqs, times, is_later = seqs[matters], times[1:][matters], is_later[matters]
+        seqs, before, times, is_later = (each[matters] for each in (seqs, times[:-1], times[1:], is_later))
         prices: dict[str, Any] = {"": 1.0}  # with each row, and before it
-        is_whole, both = np.ones(len(seqs), np.bool_), np.stack((seqs, seqs - 1))
+        is_whole, both = ~np.isin(times, [*unfilled]), np.stack((seqs, seqs - 1))
         for name in needed:
             give_way()
             rows = self[name].seqs.searchsorted(both, "right") - 1
-            is_whole &= (self[name].times[rows[0]] == times) | (name not in held)
+            is_whole &= (self[name].moments(rows[0]) >= times) | (name not in held)
             prices[name] = self[name].prices[rows]
             if name in last:
                 prices[name][rows < spans[name][0]] = last[name]
@@ -242,5 +261,5 @@ class Market(dict[str, Prices]):
             for pair, is_inverse in pairs:
                 value = value / prices[pair] if is_inverse else value * prices[pair]
             values += value
-        checked = np.where(is_whole, values[0], values[1])[is_whole | is_later]
+        checked = np.append(values[0, is_whole], values[1, is_later & (~is_whole | np.isin(before, [*unfilled]))])
         return float(checked.max()) if len(checked) else None

@@ -9,7 +9,9 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from quorum.agents.common.actions import with_levels
+from quorum.agents.common.bars import grace_ns
 from quorum.agents.common.calendar import Clock, clocks
+from quorum.agents.common.changes import permitted, surviving
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
 from quorum.agents.common.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
@@ -22,7 +24,7 @@ from quorum.reports.timeline.market import Exposure, Market
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.events import accounting, control, decisions, lifecycle, verdicts
+from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, verdicts
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.predictions import PredictionExpired
 from quorum.schemas.events.rollout import ModelStageChanged
@@ -43,6 +45,8 @@ class Valuation:
         self._balances: dict[str, Decimal] = {}
         self._follow_instruments()
         self._actions: dict[str, ActionApplied] = {}
+        self._fills_at: dict[str, int] = {}
+        """Like `FillsState.expected_at`."""
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -60,6 +64,8 @@ class Valuation:
         """Apply the next event of the log. Leave out commands that the book refused."""
         if event.observed_at > self._midnight:
             self._begin_day(event.observed_at)
+        if self._fills_at:
+            self._end_waits(event)
         if isinstance(event, _MOVES_EQUITY):
             self.track_peak(event.seq)
         if handler := _HANDLERS.get(type(event)):
@@ -104,7 +110,9 @@ class Valuation:
             for name in self._projection.positions
             if name in self._actions
         }
-        highest = self._market.highest_value([each for each in held if each.amount], last, self._peak_seq, seq)
+        highest = self._market.highest_value(
+            [each for each in held if each.amount], last, self._peak_seq, seq, {*self._fills_at.values()}
+        )
         self._peak_seq = seq
         if highest is not None:
             self._peak = max(self._peak, float(self._balances.get(self.book.currency, self._cash(seq))) + highest)
@@ -262,8 +270,7 @@ class Valuation:
         self._questions = {id: each for id, each in self._questions.items() if each.instrument in voted_on}
         if before.strategy.rule != self.book.strategy.rule:
             self._wanted.clear()
-        kept = [name for name in self._limits if getattr(before.risk, name) == getattr(self.book.risk, name)]
-        self._limits = {name: self._limits[name] for name in kept}
+        self._limits = surviving(before.risk, self.book.risk, permitted(self.book.risk, self._limits))
 
     def on_rules_changed(self, event: control.RulesChanged) -> None:
         self._limits |= {name: value for name, value in event.changes.items() if hasattr(self.book.risk, name)}
@@ -308,7 +315,36 @@ class Valuation:
     def on_rule_failed(self, event: decisions.RuleFailed) -> None:
         self._wanted.clear()
 
-    # The highest equity
+    # The highest equity. As in `risk.breakers.fills`, a moment counts only once its fills are in.
+
+    def on_trade_approved(self, event: decisions.TradeApproved) -> None:
+        prices, rests = self._market.get(event.key), event.limit_price or event.trigger_price or event.style
+        if rests or not prices or len(self._clocks) == 1 or self.book.breakers.max_drawdown_pct is None:
+            return
+        if (row := prices.row_at(event.seq)) >= 0 and (bar_ns := prices.bar_ns(row)):
+            self.track_peak(event.seq)
+            self._fills_at[event.key] = self._clocks[event.key].after(prices.occurred_at(row), bar_ns)
+
+    def on_order_answered(
+        self, event: execution.OrderFilled | execution.OrderCanceled | execution.OrderExpired | execution.OrderRejected
+    ) -> None:
+        if event.key in self._fills_at and not self._has_unfilled(event.key, event.order):
+            self.track_peak(event.seq)
+            if (self._market.priced_at(event.key, event.seq) or 0) < self._fills_at[event.key]:
+                del self._fills_at[event.key]
+
+    def _has_unfilled(self, instrument: str, but: str) -> bool:
+        orders = (each.order for id, each in self._projection.orders.items() if id != but and not each.filled)
+        return any(each.instrument == instrument and each.order_type == "market" for each in orders)
+
+    def _end_waits(self, event: Event) -> None:
+        """Count the moments whose fills are overdue, before a later one changes equity."""
+        overdue = event.observed_at - grace_ns(self.book.features.bar_s)
+        if over := [at for at in self._fills_at.values() if at < overdue]:
+            self.track_peak(event.seq)
+            self._fills_at = {name: at for name, at in self._fills_at.items() if at >= overdue}
+            if {self._market.priced_at(name, event.seq) for name in self._projection.positions} <= {max(over)}:
+                self._peak = max(self._peak, float(self.equity(event.seq)))
 
     def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
         if event.rule == "drawdown" and event.reason != "operator":

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import wraps
 from types import FunctionType, ModuleType
 from typing import Any
+from weakref import ProxyTypes
 
 import pytest
 
@@ -52,7 +53,7 @@ def agents_held_by(agent: Agent[Any]) -> set[str]:
     seen, found, pending = {id(agent)}, set(), gc.get_referents(agent)
     while pending:
         each = pending.pop()
-        if id(each) not in seen and not isinstance(each, type | ModuleType):
+        if id(each) not in seen and type(each) not in ProxyTypes and not isinstance(each, type | ModuleType):
             seen.add(id(each))
             if isinstance(each, Agent):
                 found.add(each.name)

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_360,
+    "agents": 27_370,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_880,
@@ -16,14 +16,14 @@ BUDGETS = {
     "examples": 1_060,
     "quorum": 930,
     "replay": 8_650,
-    "reports": 9_880,
+    "reports": 9_930,
     "research": 9_190,
     "schemas": 7_190,
     "storage": 5_290,
     "strategies": 2_730,
     "streams": 18_950,
     "testkit": 6_520,
-    "tests": 105_430,
+    "tests": 105_440,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -139,3 +139,11 @@ def test_nobody_enters_the_next_contract_while_the_old_one_is_closing() -> None:
     book = Rolling()
     book.begin()
     assert not rolled(book.send(request(book.due, "long", instrument=FAR)))
+
+
+def test_a_roll_ends_when_the_contracts_are_no_longer_linked() -> None:
+    book = Rolling()
+    book.begin()
+    near, far = book.desk.book.instruments
+    desk = continued(book.desk, replace(book.desk.book, instruments=(replace(near, roll_to=far.roll_to), far)), NO_CODE)
+    assert not rolled(desk.apply(bar(book.due + 1, 100, key=FAR)))

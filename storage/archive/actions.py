@@ -172,7 +172,7 @@ class Actions:
     def events(self) -> list[ActionTaken]:
         """The actions to apply, in order. Raises ArchiveError at one inside a bar."""
         kept = [event for place in self._found for event in self._chosen(place)]
-        return sorted([*map(self._in_time, kept), *self._assumed(kept)], key=order_of)
+        return sorted([*map(self._in_time, self._after_bars(kept)), *self._assumed(kept)], key=order_of)
 
     def _chosen(self, place: int) -> list[ActionTaken]:
         """Return one instrument's actions in the span, with dividends per share of its prices."""
@@ -291,8 +291,8 @@ class Actions:
 
         def nearest(place: int, at: int, side: int) -> Rows | None:
             start, end = sorted((at + 1, at + side * AROUND_NS))
-            for rows in (each for file in self._files(start, end)[::side] for each in read(file)[::side]):
-                is_near = (rows.instrument == place) & (start <= rows.observed_at) & (rows.observed_at < end)
+            for rows in (each for file in self._files(start, end + NS_PER_DAY)[::side] for each in read(file)[::side]):
+                is_near = (rows.instrument == place) & (start <= rows.occurred_at) & (rows.occurred_at < end)
                 if is_near.any():
                     return rows.at(np.flatnonzero(is_near)[::side][:1])
             return None
@@ -318,6 +318,19 @@ class Actions:
             )
             is_inside = opens.item() < event.occurred_at
         return Gap(before, first.values.item(0, 0), close, is_inside)
+
+    def _after_bars(self, events: list[ActionTaken]) -> list[ActionTaken]:
+        """Delay each action from a list until the last bar before it is observed, whose fills are in the old shares."""
+        times = np.unique([e.occurred_at for e in events if e.observed_at == e.occurred_at and not self._is_beside(e)])
+        files = {file: None for at in times.tolist() for file in self._files(at, at + NS_PER_DAY)}
+        known_at: dict[tuple[str, int], int] = {}
+        for rows in (each for file in files if file.kind == "bars" for each in self._rows(file, *ALWAYS)):
+            first, end = times.searchsorted(rows.occurred_at), times.searchsorted(rows.observed_at)
+            is_newest = rows.observed_at - rows.occurred_at < rows.values[:, 5]
+            for row in np.flatnonzero((first < end) & is_newest).tolist():
+                for at in times[first[row] : end[row]].tolist():
+                    known_at[self._book.instruments[rows.instrument[row]].id, at] = rows.observed_at.item(row)
+        return [replace(e, observed_at=known_at.get((e.key, e.observed_at), e.observed_at)) for e in events]
 
     def _in_time(self, event: ActionTaken) -> ActionTaken:
         """Move a delisting that closely follows the book's last price back to that price, where a replay ends."""

@@ -519,3 +519,13 @@ def test_an_ex_date_of_lean_is_no_holiday(tmp_path: Path) -> None:
     replayed(tmp_path)
     (dividend,) = RunDir(tmp_path / "run").events("orders", ActionApplied)
     assert moment(dividend.occurred_at).startswith("2024-05-28")
+
+
+@pytest.mark.parametrize(("told", "after"), [("split,4", 25), ("dividend,5", 95)])
+@pytest.mark.parametrize("day", [2, 3], ids=["just bought", "held"])
+def test_an_action_waits_for_the_delayed_bar_before_it(tmp_path: Path, told: str, after: int, day: int) -> None:
+    rows = (f"{at},{x},{x},{x},{x},1e9\n" for at, x in zip(DAYS, [100] * day + [after] * 3, strict=False))
+    import_text(tmp_path, STOCK, "date,open,high,low,close,volume\n" + "".join(rows), "--delay-ms=500")
+    actions(tmp_path, (day, f"ACME,{told}"))
+    summary = replayed(tmp_path)
+    assert (*returns(summary), summary["metrics"]["max_drawdown_pct"], summary["metrics"]["fills"]) == (0, 0, 0, 1)

@@ -25,8 +25,9 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.position import Position, change_position
 from quorum.agents.common.snapshot import NEVER
-from quorum.replay.exchange.clearing import Clearing, change_by, with_payments
+from quorum.replay.exchange.clearing import Clearing, change_by, traded_at, with_payments
 from quorum.replay.exchange.costs import FEE_STEP
+from quorum.replay.exchange.state import Moment
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.currencies import money_of
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, Overnight
@@ -84,16 +85,16 @@ class Carry:
         self.begin_day(at)
         return [x for number, each in enumerate(owed) for x in self._pay(each, at - len(owed) + number, at)]
 
-    def with_corrections(self, k: int, held: Holding, answers: list[Event]) -> list[Event]:
+    def with_corrections(self, k: int, held: Holding, answers: list[Event], row: Moment) -> list[Event]:
         """Return a row's answers, with what its fills owe or get back for past nights; see `with_payments`."""
         state, paid_until = self._state, self._state.carry_at - NS_PER_DAY
         fills, today = [each for each in answers if type(each) is OrderFilled], paid_until // NS_PER_DAY
-        if all(fill.occurred_at // NS_PER_DAY >= today for fill in fills):
+        if all(traded_at(fill, row) // NS_PER_DAY >= today for fill in fills):
             return answers
         changes = pairwise(self._stages(k, held, fills))
 
         def payments(fill: OrderFilled) -> list[Event]:
-            (old, new), nights, paid = next(changes), today - fill.occurred_at // NS_PER_DAY, list[Event]()
+            (old, new), nights, paid = next(changes), today - traded_at(fill, row) // NS_PER_DAY, list[Event]()
             for reason, cost in {each.reason: each for each in (*old, *new)}.items():
                 then, now = (total(x.over(nights) for x in costs if x.reason == reason) for costs in (old, new))
                 state.corrected_at = max(state.corrected_at + 1, paid_until)

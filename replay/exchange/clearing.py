@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from math import inf
 
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR, QUOTE
 from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
@@ -28,7 +29,7 @@ from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
-from quorum.replay.exchange.path import Leg
+from quorum.replay.exchange.path import Leg, next_bar
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
@@ -110,9 +111,15 @@ class Clearing:
             bound = {"sell_below": level + rounding} if is_long else {"buy_above": level - rounding}
             if instrument.margin_mode == "cross" and (self.rates.foreign or self.state.unjudged_at):
                 bound = {"sell_below": inf}  # any rate or bar moves the level
-            expires_at = self.costs[k].expires_at
-            due = max(expires_at, self.state.held[k].known_at) + 1 if expires_at else NEVER
-            self.watched[k] = due, UNBOUNDED._replace(**bound)
+            self.watched[k] = self._settles_at(k), UNBOUNDED._replace(**bound)
+
+    def _settles_at(self, k: int) -> int:
+        """Return when a contract is settled, or NEVER. A bar that ends with it may come late, and is waited for."""
+        if not (expires_at := self.costs[k].expires_at):
+            return NEVER
+        starts_at, ends_at = next_bar(self.tape.read(), k, self.calendars[k])
+        wait_ns = LATE_BAR_S * NS_PER_S if starts_at < expires_at == ends_at else 0
+        return max(expires_at + wait_ns, self.state.held[k].known_at) + 1
 
     def record(self, k: int, fill: OrderFilled, notional: Decimal, protects: str = "") -> None:
         """Book a fill of this notional value in the `k`-th instrument. `protects` is as in its order."""
@@ -147,11 +154,11 @@ class Clearing:
                 quantity = subtract(quantity, change)
         return [self._charge(k, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
 
-    def with_funding(self, k: int, held: Decimal, answers: list[Event]) -> list[Event]:
+    def with_funding(self, k: int, held: Decimal, answers: list[Event], row: Moment) -> list[Event]:
         """Return a row's answers, with the funding that its fills owe or get back; see `with_payments`."""
 
         def payments(fill: OrderFilled) -> list[Event]:
-            later = (each for each in self.state.held[k].fundings if each.at > fill.occurred_at)
+            later = (each for each in self.state.held[k].fundings if each.at > traded_at(fill, row))
             return [self._charge(k, each, change_by(fill), fill.observed_at, fill.id) for each in later]
 
         return with_payments(answers, held, payments)
@@ -219,9 +226,10 @@ class Clearing:
             Deal("sell" if held.quantity > ZERO else "buy", magnitude(held.quantity), _notional(held))
         )
 
-    def settle(self, k: int) -> Event:
+    def settle(self, k: int, now: int) -> Event:
         """Close a future that has expired, at its last price."""
         held, (due, _) = self.holding(k), self.watched[k]
+        due = min(due, max(now - self.latency_ns, self.costs[k].expires_at + 1))  # another row may have ended the wait
         return self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
 
     def _close(self, k: int, held: Holding, why: str, fee: Decimal, at: int, known_at: int) -> Event:
@@ -255,6 +263,11 @@ def _with_fill(fills: tuple[tuple[int, Decimal], ...], at: int, change: Decimal)
 def change_by(fill: OrderFilled) -> Decimal:
     """Return by how much a fill changes the position."""
     return fill.quantity if fill.side == "buy" else fill.quantity.copy_negate()
+
+
+def traded_at(fill: OrderFilled, row: Moment) -> int:
+    """Return the latest time of a fill. One inside a bar carries the bar's end, but precedes a payment due then."""
+    return min(fill.occurred_at, row.last_at)
 
 
 def with_payments(answers: list[Event], held: Decimal, payments: Callable[[OrderFilled], list[Event]]) -> list[Event]:

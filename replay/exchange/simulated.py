@@ -126,8 +126,9 @@ class SimulatedExchange:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
         index, orders, wake_at = listing.index, listing.held.orders, 0 if self._carry.awaits_row else NEVER
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
-        if due < wake_at:  # no later price may become that of its settlement
-            wake_at = self._clearing.costs[index].expires_at + 1
+        if due < wake_at:  # only its last bar may still change the price of its settlement
+            expires_at = self._clearing.costs[index].expires_at
+            wake_at = 0 if due > expires_at + 1 else expires_at
         if needs_row := listing.held.taken or listing.held.withdrawn:
             wake_at = 0
         for order in orders.values():
@@ -245,7 +246,8 @@ class SimulatedExchange:
         listing, clearing = self._listings[index], self._clearing
         events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
         moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
-        if moment and 0 < clearing.costs[index].expires_at <= min(moment.starts_at, moment.last_at - 1):
+        expires_at = clearing.costs[index].expires_at
+        if moment and expires_at and _is_too_late(moment, expires_at):
             events, moment = events + self._settle(listing, moment.observed_at), None
         waits = moment and clearing.watched and listing.held.orders and self._cross.is_endangered(index, moment)
         self._tape.add(frame, row, row + 1)
@@ -257,6 +259,8 @@ class SimulatedExchange:
             events += self._pass(listing, moment)
         if not clearing.contracts:
             return events
+        if moment.occurred_at == expires_at:  # the settlement follows its price
+            listing.held.known_at = max(listing.held.known_at, moment.observed_at)
         if clearing.is_judged_jointly(index, moment):
             self._cross.await_bars(index, moment)
         if self._state.unjudged_at and not self._cross.missing():
@@ -279,9 +283,9 @@ class SimulatedExchange:
             listing.count_avoided(moment)
         if events and self._carry.is_on:
             carried = Holding(self._book.instruments[listing.index], before, cost, exact(moment.price_before))
-            events = self._carry.with_corrections(listing.index, carried, events)
+            events = self._carry.with_corrections(listing.index, carried, events, moment)
         if self._clearing.contracts:
-            events = self._clearing.with_funding(listing.index, before, events)
+            events = self._clearing.with_funding(listing.index, before, events, moment)
         self._refresh(listing)
         return events
 
@@ -327,9 +331,15 @@ class SimulatedExchange:
 
     def _settle(self, listing: Listing, now: int) -> list[Event]:
         """Close the position in a future that has expired, and end its orders."""
-        events = [self._clearing.settle(listing.index)] if listing.held.quantity else []
+        events = [self._clearing.settle(listing.index, now)] if listing.held.quantity else []
         at, known_at = (events[0].occurred_at, events[0].observed_at) if events else (now, now)
         events += [listing.end(order, at, known_at, None) for order in [*listing.held.orders.values()]]
         self._review()
         self._refresh(listing)
         return events
+
+
+def _is_too_late(row: Moment, expires_at: int) -> bool:
+    """Return whether a row is from after a future's expiry, or is an older bar than its last and arrives after it."""
+    is_old_bar = row.kind == BAR and row.occurred_at < expires_at < row.observed_at
+    return is_old_bar or expires_at <= min(row.starts_at, row.last_at - 1)

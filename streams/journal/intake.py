@@ -187,6 +187,8 @@ class Intake:
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
         self._note(name, hash(record.value))
+        if event.observed_at < event.occurred_at and type(event) is BarClosed:  # its sender's clock is behind
+            event = msgspec.structs.replace(event, observed_at=event.occurred_at)
         if event.observed_at > (limit := now + MAX_CLOCK_SKEW_NS):
             # Earlier events have kept times up to the limit. The operator's signature covers the time of a command.
             occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, limit)

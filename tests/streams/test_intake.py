@@ -23,6 +23,7 @@ from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
 from quorum.streams.journal.intake import STALE_NS, Intake, alert_about, head_of, identity_of
 from quorum.streams.records import Record
+from tests.agents.builders import bar
 from tests.schemas.samples import sparse
 from tests.streams.accounts import with_account
 
@@ -323,3 +324,9 @@ def test_a_clock_that_is_set_back_holds_up_no_ticks() -> None:
     assert accept(intake, record(trade(2))) == ["alpha"]
     behind = NOW - 3_600 * NS_PER_S
     assert accept(intake, record(trade(3, at=behind), written=behind)) == ["alpha"]
+
+
+def test_a_bar_from_a_slow_clock_is_dated_at_its_end() -> None:
+    closed = bar(1, 100.0, key="BTC/USD@x")
+    early = replace(closed, observed_at=(now := closed.occurred_at - 500 * NS_PER_MS))
+    assert Intake([ALPHA]).accept(record(early, "bars", now), now) == (closed, ["alpha"])

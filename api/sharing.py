@@ -36,7 +36,7 @@ class Derived(Generic[T]):
 
 
 class Feed:
-    """Gives every client of a channel the same messages. Nothing is queued, so a slow one delays nobody."""
+    """Sends every client of a channel the same messages. Nothing is queued, so a slow one delays nobody."""
 
     def __init__(self) -> None:
         self._rounds: dict[Hashable, tuple[asyncio.Future[str], asyncio.Future[None]]] = {}

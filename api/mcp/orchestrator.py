@@ -64,7 +64,7 @@ def rank(accounts: Sequence[tuple[str, Account]], symbol: str, target: Direction
             server=server,
             book=account.book,
             instrument=ticker.instrument,
-            net_price=price * (1 + sign * account.slippage_bps / 10_000) * (1 + sign * account.taker_bps / 10_000),
+            net_price=price * (1 + sign * account.slippage_bps / 10_000) * (1 + sign * ticker.taker_bps / 10_000),
             based_on="quote" if quote else "last price, without the spread",
             priced_at=ticker.priced_at,
         )

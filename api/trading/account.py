@@ -61,7 +61,6 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
         drawdown_pct=state.drawdown_pct,
         leverage=float(gross / state.equity) if state.equity > 0 else None,
         max_leverage=state.changed_limits.get("max_exposure_pct", book.risk.max_exposure_pct) / 100,
-        taker_bps=book.venue.taker_bps,
         slippage_bps=book.venue.slippage_bps,
         accepts_orders=book.risk.manual_trades and now is not None,
         breakers=[each.rule for each in state.breakers if each.action != "alert"],
@@ -76,7 +75,8 @@ def _ticker(timeline: Timeline, state: BookState, terms: Instrument, held: Instr
     sides: list[Target] = ["long", "short"] if terms.shortable else ["long"]
     halted = {each.key for each in state.breakers if each.action in HALTING}
     is_halted = terms.kept_flat or state.book in halted or terms.id in halted
-    if terms.expiry and not timeline.book_at(state.seq).is_current(terms, now or state.at):
+    book = timeline.book_at(state.seq)
+    if terms.expiry and not book.is_current(terms, now or state.at):
         sides = []
     return Ticker(
         instrument=terms.id,
@@ -86,6 +86,7 @@ def _ticker(timeline: Timeline, state: BookState, terms: Instrument, held: Instr
         quote=_quote(timeline, terms.id, held.priced_at) if held.priced_at else None,
         lot_size=terms.lot_size,
         multiplier=terms.multiplier,
+        taker_bps=book.venue.at(terms.id).taker_bps,
         may_open=[] if is_halted else sides,
     )
 

@@ -42,6 +42,7 @@ class Ticker(msgspec.Struct, frozen=True, kw_only=True):
     """Null if the book has no quote from the time of its last price."""
     lot_size: Decimal
     multiplier: Decimal
+    taker_bps: float
     may_open: list[Target]
     """Sides that the instrument's settings and the breakers allow."""
 
@@ -104,7 +105,6 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     leverage: float | None
     """Gross notional divided by equity; null without equity."""
     max_leverage: float
-    taker_bps: float
     slippage_bps: float
     accepts_orders: bool
     breakers: list[Breaker]

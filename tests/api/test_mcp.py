@@ -151,7 +151,7 @@ def test_the_best_venue_has_the_best_fresh_price_after_costs(client: httpx2.Clie
     fresh = replace(base.tickers[0], is_stale=False, priced_at=base.at, may_open=["long", "short"])
 
     def account(name: str, price: float, fee_bps: float = 0, **ticker: Any) -> Account:
-        return replace(base, book=name, taker_bps=fee_bps, tickers=[replace(fresh, price=price, **ticker)])
+        return replace(base, book=name, tickers=[replace(fresh, price=price, taker_bps=fee_bps, **ticker)])
 
     def ranked(target: Direction, *accounts: Account) -> list[tuple[str, float]]:
         offers, skipped = rank([("main", each) for each in accounts], fresh.instrument, target)

@@ -29,6 +29,8 @@ from quorum.streams.executor.driver import compare
 from quorum.streams.journal.registry import Registry
 
 MAX_SKEW_MS = 1_000
+ENTRY_S = 4
+"""Time to allow for an entry and its stop. They take about five calls, and an executor makes one at a time."""
 Verdict = Literal["ok", "warning", "failed", "unsafe"]
 """`failed`: the venue would reject orders. `unsafe`: no executor starts or, if the subject is an instrument, nothing
 is opened in it. Few things are unsafe, because an open position needs its executor."""
@@ -53,6 +55,9 @@ def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool)
     for each in venue.instruments:
         yield from check_instrument(book, each, markets.get(each.id))
     yield from check_holdings(book, name, venue, markets.values())
+    if (needed_s := ENTRY_S * len(venue.instruments)) > book.risk.max_order_delay_s:
+        text = f"if all instruments are entered at once, the last may expire; raise it to {needed_s}"
+        yield Finding("risk.max_order_delay_s", "warning", text)
 
 
 def check_instrument(book: Book, instrument: Instrument, market: Market | None) -> Iterator[Finding]:
@@ -108,7 +113,7 @@ def _check_costs(book: Book, market: Market) -> Iterator[Finding]:
         verdict: Verdict = "warning" if {market.quote, book.currency} <= DOLLARS else "unsafe"
         yield Finding(market.instrument, verdict, f"is quoted in {market.quote}; set the book's `currency` to that")
     for setting in ("maker_bps", "taker_bps"):
-        ours, theirs = Decimal(str(getattr(book.venue, setting))), getattr(market, setting)
+        ours, theirs = Decimal(str(getattr(book.venue.at(market.instrument), setting))), getattr(market, setting)
         fact = f"{setting} is {_shown(ours)}, at the venue {_shown(theirs)}"
         advice = "backtests may look too good"
         yield _found(market.instrument, fact, "warning", advice, is_ok=theirs is not None and ours >= theirs)

@@ -85,6 +85,15 @@ def test_real_money_needs_the_venue_and_the_books_name(options: str, reason: str
     assert reason in str(run(tmp_path, f"ops worker executor {options}").exception)
 
 
+def test_check_warns_of_a_low_fee_for_the_venue_and_of_a_short_delay(url: str, tmp_path: Path) -> None:
+    fees = {"test": {"maker_bps": 1, "taker_bps": 1}}
+    changes = {"venue": {"taker_bps": 50, "fees": fees}, "risk": {"max_order_delay_s": 3}}
+    (path := tmp_path / "real.yaml").write_text(yaml.safe_dump(REAL_BOOK | changes))
+    result = CliRunner().invoke(app, ["venue", "check", "--url", url, str(path)], env=KEYS)
+    assert "warning BTC/USDT@test: taker_bps is 1," in result.stdout
+    assert "warning risk.max_order_delay_s" in result.stdout
+
+
 def test_the_operators_word_counts_only_if_the_venue_does_not_say(monkeypatch: pytest.MonkeyPatch) -> None:
     venue = DirectVenue(Engine([SPOT], {}))
     venue.engine.can_withdraw = True

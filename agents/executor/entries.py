@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from decimal import Decimal
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
-from quorum.agents.common.order import SIGN
+from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.triggers import has_reached, level_of
 from quorum.agents.executor.log import accept, end
 from quorum.agents.executor.messages import Find, ReadOrders, ReadQuote
 from quorum.agents.executor.protection import KEPT, covers
 from quorum.agents.executor.state import (
+    BALANCE_TOLERANCE,
     MAX_FAILURES,
     POLL_NS,
     RECONCILE_NS,
@@ -28,11 +29,14 @@ from quorum.agents.executor.state import (
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import OPPOSED, OrderCanceled, OrderExpired, OrderRejected
+from quorum.schemas.events.execution import NO_ROOM, OPPOSED, OrderCanceled, OrderExpired, OrderRejected
 
 MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
+MAX_SHORTFALL = Decimal("0.02")
+"""Share of a spot account that spreads and fees may have taken beyond what the book expects."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
+_UNLIMITED = Decimal("Infinity")
 UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
 BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
@@ -48,7 +52,7 @@ def settle(state: State, inst: InstrumentState) -> None:
             order.cancel_reason = order.cancel_reason or _why_withdrawn(state, inst, order)
             continue
         if order.has_reached_venue if order.request.is_stop_entry else order.is_accepted:
-            end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional")
+            end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional or the balance")
         elif order.place_by < state.now:
             end(state, order, OrderExpired)
         elif objection := _objection(state, inst, order):
@@ -65,7 +69,7 @@ def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
     if state.is_stopping and _stops(inst, order):
         return "the executor was stopped, and a fill would have had no stop"
     if any(placed.order is order and placed.is_steady for placed in in_the_way(inst)):
-        return BESIDE_OWNER if inst.foreign else "the venue takes no stop while an entry is open"
+        return BESIDE_OWNER if inst.foreign else "the venue takes no stop or exit while an entry is open"
     return AGAINST_OWNER if _is_against_owner(inst, order) else ""
 
 
@@ -75,9 +79,13 @@ def exposed(inst: InstrumentState) -> list[Placed]:
 
 
 def in_the_way(inst: InstrumentState) -> list[Placed]:
-    """Return the entries that must leave a one-sided market before it takes a stop."""
-    is_needed = inst.market.is_one_sided and (inst.foreign or any(each.order.role == "stop" for each in covers(inst)))
-    return [placed for placed in inst.live.values() if is_needed and placed.order.role == "entry"]
+    """Return the entries that must leave a one-sided market before it takes a stop, or an exit that is due."""
+    if not inst.market.is_one_sided:
+        return []
+    due = [each.order for each in covers(inst) if each.order.role == "stop" or each.order.is_triggered]
+    due += (o for o in inst.orders.values() if o.is_wanted and (o.is_market_exit or (o.is_limit_exit and o.passed_at)))
+    entries = (placed for placed in inst.live.values() if placed.order.role == "entry")
+    return [each for each in entries if inst.foreign or any(o.request.side != each.placement.side for o in due)]
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
@@ -107,9 +115,11 @@ def lookups(state: State) -> Iterator[Task]:
 def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
     """Yield the next step for an entry. End it if the price or the position rules it out."""
     request = order.request
-    for key, other in state.instruments.items():
+    positions = {key: each for key, each in state.instruments.items() if each.position}
+    stale_ns = 2 * max(POLL_NS, len(positions) * WATCH_NS)  # or the first quote is stale again before the last is read
+    for key, other in positions.items():
         has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
-        if other.position and has_price and state.now - other.quoted_at > 2 * POLL_NS:  # for the day's loss
+        if has_price and state.now - other.quoted_at > stale_ns:  # for the day's loss
             yield Task(Rank.ENTER, ReadQuote(key), order.arrival)
             return
     price = inst.price(request.side, state.now)
@@ -119,26 +129,50 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
     worst = request.limit_price or price * MARGIN
     unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier
     held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
-    quantity = order.left
-    if request.max_notional is not None:
-        quantity = min(quantity, floor_to_step(request.max_notional / unit - held, inst.market.lot_size))
+    cash = _spendable(state, inst, order.left, unit)
+    room = min(cash / unit, _UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
+    quantity = floor_to_step(room, inst.market.lot_size) if room < order.left else order.left
     if request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
         if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
             end(state, order, OrderCanceled, OPPOSED)
-    elif _is_stopped_out(state, inst, order):
-        end(state, order, OrderCanceled, "the market has passed its stop")
-    elif quantity <= ZERO:
-        end(state, order, OrderCanceled, "max_notional leaves no room for it")
+    elif passed := _passed_level(state, inst, order, price):
+        end(state, order, OrderCanceled, f"the market has passed its {passed}")
+    elif quantity <= ZERO or (held and quantity < order.left and _is_too_small(inst, quantity, unit)):
+        end(state, order, OrderCanceled, NO_ROOM)
     elif breach := _breach(state, inst, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
     else:
-        yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held)], order.arrival)
+        yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held, cash)], order.arrival)
 
 
-def _draft(inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:
+def _spendable(state: State, inst: InstrumentState, quantity: Decimal, unit: Decimal) -> Decimal:
+    """Return what a purchase on spot may cost before its fee, so that the last one of a fully invested book fits.
+
+    It is infinite if the balance is unknown, is far too low, or pays for no new position. The venue then decides,
+    and its refusal raises an alert.
+    """
+    if inst.market.kind != "spot" or state.balance is None:
+        return _UNLIMITED
+    size = state.balance + total(each.cost for each in state.instruments.values())
+    buys = (p for each in state.instruments.values() for p in each.live.values() if p.order.role == "entry")
+    locked = total(each.left * (each.placement.limit_price or ZERO) for each in buys)
+    cash = (state.balance - size * BALANCE_TOLERANCE) / (1 + (inst.market.taker_bps or ZERO) / 10_000) - locked
+    lots = floor_to_step(cash / unit, inst.market.lot_size)
+    is_usable = inst.position or (lots > ZERO and not _is_too_small(inst, lots, unit))
+    return cash if is_usable and quantity * unit - cash <= size * MAX_SHORTFALL else _UNLIMITED
+
+
+def _is_too_small(inst: InstrumentState, quantity: Decimal, unit: Decimal) -> bool:
+    return quantity < inst.market.min_quantity or quantity * unit < inst.market.min_notional
+
+
+def _draft(
+    inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal, cash: Decimal
+) -> Draft:
     request, market = order.request, inst.market
     if request.limit_price is None and request.side == "buy" and request.max_notional is not None:
         most = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
+        most = min(most, cash / quantity)  # the venue locks the quantity at its limit
         return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
     draft = Draft(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
     return _with_stop(inst, draft._replace(time_in_force="post_only") if request.post_only else draft, price)
@@ -167,6 +201,7 @@ def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
     return (
         not (inst.is_steady and inst.is_reachable)
         or bool(inst.forgotten)
+        or (inst.market.is_one_sided and any(placed.order.is_limit_exit for placed in inst.live.values()))
         or any(
             other.is_market_exit
             and (other.arrival < order.arrival or order.request.is_stop_entry)
@@ -185,12 +220,15 @@ def _is_against_owner(inst: InstrumentState, entry: Order) -> bool:
     return inst.market.kind != "spot" and inst.other * SIGN[entry.request.side] < ZERO
 
 
-def _is_stopped_out(state: State, inst: InstrumentState, entry: Order) -> bool:
-    for stop in _stops(inst, entry):
-        trigger, price = stop.request.trigger_price, inst.price(stop.request.side, state.now)
-        if trigger and price and has_reached(stop.request, trigger, price):
-            return True
-    return False
+def _passed_level(state: State, inst: InstrumentState, entry: Order, price: Decimal) -> str:
+    """Return the role of a stop that would trigger at once, or of a target that the entry would pay; else nothing."""
+    paid = (min if entry.request.side == "buy" else max)(price, entry.request.limit_price or price)
+    for order in inst.orders.values():
+        if order.role in PROTECTIVE and order.lot == entry.lot and order.is_wanted:
+            at = inst.price(order.request.side, state.now) if order.role == "stop" else paid
+            if at and (trigger := order.request.trigger_price) and has_reached(order.request, trigger, at):
+                return order.role
+    return ""
 
 
 def _is_unsellable(inst: InstrumentState, entry: Order, quantity: Decimal, price: Decimal) -> bool:
@@ -198,7 +236,7 @@ def _is_unsellable(inst: InstrumentState, entry: Order, quantity: Decimal, price
     kept = floor_to_step(quantity * KEPT, inst.market.lot_size)
     for stop in _stops(inst, entry) if inst.market.kind == "spot" else ():
         trigger = level_of(stop.request, price, inst.market.tick_size) or price
-        if kept * trigger < inst.market.min_notional or kept < inst.market.min_quantity:
+        if _is_too_small(inst, kept, trigger):
             return True
     return False
 
@@ -245,7 +283,7 @@ def _breach(state: State, inst: InstrumentState, order: Order, quantity: Decimal
         return "the position on the other side is still open"
     if any(each.order.role == "entry" and each.placement.side != order.request.side for each in inst.live.values()):
         return "an entry on the other side rests at the venue, which would net the two; use stop entries"
-    if quantity < market.min_quantity or quantity * unit < market.min_notional:
+    if _is_too_small(inst, quantity, unit):
         return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
     if market.max_quantity and held + quantity > market.max_quantity:
         return f"the position could not be closed: the venue's largest market order is {plain(market.max_quantity)}"

@@ -360,7 +360,7 @@ def _close(state: State, inst: InstrumentState, closer: Order | None, quantity: 
         if placed.is_lost_close and placed.order.is_wanted and placed.left <= inst.closable(placed.placement.side):
             yield from _resend(state, inst, placed)
     if closer and quantity and _has_room(inst, closer, quantity):
-        task = Task(Rank.PROTECT, [_at_once(closer, quantity)])
+        task = Task(Rank.PROTECT, [_at_once(closer, quantity)], _blocked_until(inst))
         overlaps = any(_may_overlap(inst, order) for order in inst.lost_closers)
         yield from _after_a_look(state, inst, task) if overlaps else [task]
 
@@ -391,6 +391,8 @@ def _rest_limits(
 ) -> Iterator[Task]:
     """Rest limit exits while nothing else needs the position, and take them down when something does."""
     is_needed = any(cover.order.role == "stop" or cover.order.is_triggered for cover in active)
+    due = (o for o in inst.orders.values() if o.passed_at or inst.placed(o) or not o.request.is_stop_entry)
+    is_needed |= inst.market.is_one_sided and any(order.role == "entry" for order in due)
     for placed in inst.live.values():
         is_resting = placed.order.is_limit_exit and not placed.is_immediate
         if is_resting and (is_needed or _free(inst, placed.placement.side) < needed):
@@ -546,7 +548,7 @@ def _resend(state: State, inst: InstrumentState, placed: Placed) -> Iterator[Tas
 
 
 def _blocked_until(inst: InstrumentState) -> int:
-    """Return until when a stop waits for entries to leave a one-sided market. Refusals would close the position.
+    """Return until when a stop or an exit waits for entries to leave a one-sided market. Refusals would end it.
 
     An attached stop may lock the position before all of its entry's trades are listed.
     """

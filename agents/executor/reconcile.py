@@ -20,6 +20,7 @@ from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, 
 from quorum.agents.executor.protection import covers
 from quorum.agents.executor.reports import is_edited
 from quorum.agents.executor.state import (
+    BALANCE_TOLERANCE,
     CLOSE_BY_HAND,
     MAX_FAILURES,
     MAX_UNPLACED,
@@ -36,8 +37,6 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
 from quorum.schemas.venue import Holdings
 
-BALANCE_TOLERANCE = Decimal("0.0001")
-"""Share of the account by which the balance may drift in a day, since venues round amounts in their own ways."""
 PAYABLE_NS = 90 * NS_PER_DAY
 """Time from an ex-date within which the cash is expected."""
 KEEP_STOP = (

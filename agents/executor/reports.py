@@ -7,6 +7,7 @@ from decimal import Decimal
 
 from quorum.agents.common.money import plain
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.executor import log
 from quorum.agents.executor.log import accept, end, signal
 from quorum.agents.executor.messages import Amend, Cancel, Find
 from quorum.agents.executor.state import (
@@ -17,7 +18,9 @@ from quorum.agents.executor.state import (
     URGENT_TRIES,
     WATCH_NS,
     Backoff,
+    Difference,
     InstrumentState,
+    Order,
     Placed,
     State,
     sealed,
@@ -227,7 +230,7 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
     elif refusal.kind == "funds":  # the account may have lost some of the position
         state.reconcile_at = min(state.reconcile_at, state.now)
     if order.role == "entry":
-        end(state, order, OrderRejected, refusal.reason)
+        _reject_entry(state, order, refusal)
         return
     inst.doubt()  # the position may be smaller than it seems
     may_be_locked = state.now < inst.locked_at + POLL_NS or any(each.may_be_lost for each in inst.live.values())
@@ -241,6 +244,14 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         inst.trigger(order)
     else:
         _fail(state, placed)
+
+
+def _reject_entry(state: State, order: Order, refusal: Refusal) -> None:
+    """End an entry that the venue has refused. A lack of funds also raises an alert."""
+    end(state, order, OrderRejected, refusal.reason)
+    if refusal.kind == "funds":
+        text, advice = "the account cannot pay for an entry", "Fund it, or lower the book's `cash`."
+        log.report(state, Difference("balance", order.request.instrument, text, advice, halts=False))
 
 
 def _give_way(inst: InstrumentState, placed: Placed, until: int) -> None:

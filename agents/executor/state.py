@@ -10,6 +10,7 @@ from decimal import Decimal
 
 from msgspec import Struct, field
 
+from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.money import ZERO, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import has_reached
@@ -31,6 +32,8 @@ FILTERS_NS = 15 * NS_PER_MIN
 """Interval for trading filters while nothing is refused. An exchange's list of markets takes seconds to load."""
 OVERLAP_NS = 5 * NS_PER_MIN
 """Each read of trades or funding starts this long before the last one, for late entries and clock skew."""
+BALANCE_TOLERANCE = Decimal("0.0001")
+"""Share of the account by which the balance may drift in a day, since venues round amounts in their own ways."""
 MAX_FAILURES = 3
 """Number of failures in a row after which an order or a read is given up, or a stop closes its position."""
 MAX_LOST = 2
@@ -286,6 +289,8 @@ class InstrumentState(Struct):
     has_lost_orders: bool = False
     """Whether an order that the log lacks has been accepted or has filled since the position was last flat."""
 
+    calendar: Calendar | None = None
+    """Outside its sessions no quote triggers an order, except a stop that cannot rest. The worker sets it."""
     entry_ban: str = ""
     """Why the worker allows no entries in this instrument; empty if it does."""
     failing_since: int = 0
@@ -383,6 +388,10 @@ class InstrumentState(Struct):
 
     def watch(self, order: Order, level: Decimal, now: int) -> bool:
         """Return whether a fresh quote has reached an order's level, and keep its `passed_at` up to date."""
+        calendar = None if order.role == "stop" and not self.market.has_stops else self.calendar
+        if calendar and any(calendar.opens_at(at) > at for at in (now, self.quoted_at)):
+            order.passed_at = 0
+            return False
         price = self.price(order.request.side, now)
         if price is None:
             return False

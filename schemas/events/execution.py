@@ -56,6 +56,8 @@ AT_LIMIT = "the position would be worth more than max_notional"
 """Reason for which it cancels the rest of an entry whose price has risen."""
 REMOVED = "the rule has removed it"
 """The only reason for which an executor cancels the last stop of an open position."""
+NO_ROOM = "max_notional or the balance leaves no room for it"
+"""Reason for which Quorum's executor cancels an entry of which it can send nothing."""
 OPPOSED = "the book holds the other side"
 """Reason for which a stop entry is canceled when it triggers."""
 

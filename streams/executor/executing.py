@@ -18,6 +18,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from quorum.agents.common.authority import MAX_AGE_NS, Authority
+from quorum.agents.common.calendar import calendars
 from quorum.agents.executor.core import unsafe_to_leave
 from quorum.agents.executor.entries import exposed
 from quorum.agents.executor.messages import Halt, Kill, Pause
@@ -250,6 +251,10 @@ class Executing(Part):
         driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
         own = self._book.accounts[self._name]
         driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
+        books = self._book, self._running_book()
+        in_file, running = ({x.id: hours for x, hours in zip(b.instruments, calendars(b), strict=True)} for b in books)
+        for key, inst in driver.state.instruments.items():  # in doubt, it watches around the clock
+            inst.calendar = running.get(key) if running.get(key) is in_file.get(key) else None
 
     def _running_book(self) -> Book:
         return next((each for each in self._registry.books if each.name == self._book.name), self._book)

@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
+from quorum.agents.common.calendar import calendars
 from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import OPPOSED, REMOVED
+from quorum.schemas.events.execution import NO_ROOM, OPPOSED, REMOVED
+from tests.agents.builders import BTC, make_book
 from tests.executor.simulation import Session
 from tests.executor.test_duties import Case, every_kind
 
@@ -173,3 +175,61 @@ def test_a_halt_withdraws_entries_without_waiting_for_the_desk(halt: type[Halt])
     assert not case.engine.open_orders()
     case.order("after the resume")
     assert case.held() == 2
+
+
+@pytest.mark.parametrize("closer", ["target", "market", "limit", "limit before the add"])
+def test_a_resting_add_makes_way_for_an_exit_in_a_one_sided_market(closer: str) -> None:
+    case = Case("margin").able(locks_position=True, is_one_sided=True)
+    case.order()
+    if closer == "limit before the add":
+        case.exit(limit_price=D(102))
+    case.order("add", limit_price=D(95))
+    if closer == "target":
+        target(case, "exit", 102)
+    elif closer == "limit":
+        case.exit(limit_price=D(102))
+    case.move(101)
+    assert case.last("add") == "OrderAccepted"
+    if closer == "market":
+        case.exit()
+    case.move(103)
+    assert (case.last("exit"), case.held(), case.differences()) == ("OrderFilled", D(0), [])
+
+
+def test_an_entry_that_the_account_cannot_pay_for_is_reported() -> None:
+    case = Case(max_order_notional=D(10**6), max_position_notional=D(10**6))
+    case.order(quantity=D(110))
+    case.order("smaller")
+    assert (case.held(), case.differences()) == (D(2), ["balance"])
+
+
+@pytest.mark.parametrize("resting", [0, 50])
+def test_the_last_purchase_of_a_fully_invested_account_is_cut_to_its_balance(resting: int) -> None:
+    case = Case(max_order_notional=D(10**6), max_position_notional=D(10**6))
+    if resting:
+        case.order("resting", quantity=D(resting), limit_price=D("99.9"))
+    case.order(quantity=D(100 - resting), max_notional=D(20_000))
+    assert 99.5 < case.held() + resting < 100
+    for name in ("rest", "crumb"):
+        case.order(name, quantity=D("0.5"), max_notional=D(20_000))
+    assert (case.last("crumb"), case.differences()) == (f"OrderCanceled {NO_ROOM}", [])
+
+
+@pytest.mark.parametrize(("terms", "answer"), [({}, "OrderCanceled"), ({"limit_price": D(95)}, "OrderAccepted")])
+def test_an_entry_that_would_pay_its_target_is_not_sent(terms: dict[str, Any], answer: str) -> None:
+    case = Case()
+    target(case, "target", 99)
+    case.order(**terms)
+    assert case.last().split()[0] == answer
+
+
+def test_a_quote_outside_the_sessions_triggers_nothing() -> None:
+    case = Case("margin").long()
+    book = make_book([{"id": BTC, "calendar": "day"}], 0, calendars={"day": {"sessions": ["00:02-16:00"]}})
+    assert case.driver
+    [case.driver.state.instruments[BTC].calendar] = calendars(book)
+    target(case, "target", 110)
+    case.move(120)
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])
+    case.run(120)
+    assert not case.held()

@@ -289,10 +289,23 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
             orders.wake(schedule)
         else:
             answers += orders.cancel_entries(event, f"the venue {order.status} an order", index, order.side)
-    elif type(event) is OrderExpired and event.key in orders.view.strategy.manual and not (held or order.canceling):
-        text = f"the manual entry in {event.key} expired, and nothing is held; request it again if you still want it"
+    elif not order.canceling and (text := _missed(orders, order, held)):
         answers.append(orders.emit(AlertRaised, event, event.key, severity="warning", text=text))
     return answers
+
+
+def _missed(orders: Orders, entry: Order, held: Decimal) -> str:
+    """Return what an operator should know of an entry that the venue or the executor has ended, if anything."""
+    key, has_expired = orders.view.instruments[entry.index], entry.status == "expired"
+    if has_expired and key in orders.view.strategy.manual and held * SIGN[entry.side] <= ZERO:
+        return f"the manual entry in {key} expired without a fill; request it again if you still want it"
+    if entry.price or not orders.book.accounts:
+        return ""
+    if has_expired and not entry.filled:
+        return f"the entry in {key} expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
+    if held and not entry.adds and ZERO < entry.filled < subtract(entry.quantity, entry.filled):
+        return f"the entry in {key} ended at {entry.filled:f} of {entry.quantity:f}; the market may be too thin for it"
+    return ""
 
 
 def _replace_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderExpired, order: Order) -> list[Event]:

@@ -18,7 +18,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.outcome import Outcome
-from tests.agents.answers import canceled, filled
+from tests.agents.answers import canceled, expired, filled
 from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, confirm, decline, kill, make_input, pause, rules
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
 from tests.agents.trading import RISING, fill_all, orders_in, risk_scene, scene_of, targets, working
@@ -315,3 +315,9 @@ def test_a_reversal_that_the_rule_asks_for_during_a_manual_exit_is_no_new_signal
     fill_all(scene, scene.market([100.0]))
     order = only(OrderRequested, scene.send(request(1.5, "flat"), bar(2, 100.0)))
     assert targets(scene.send(filled(order, 100, minutes=2.1)) + scene.market([100.0] * 2, 3)) == []
+
+
+def test_the_operator_learns_that_the_entry_of_a_reversal_has_expired() -> None:
+    scene = long_by_strategy()
+    [entry] = [each for each in all_of(OrderRequested, scene.send(request(4, "short"))) if each.role == "entry"]
+    assert only(AlertRaised, scene.send(expired(entry))).severity == "warning"

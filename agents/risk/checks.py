@@ -315,14 +315,18 @@ def short_sale(entry: Entry) -> Reading | None:
 
 
 def vote(entry: Entry) -> Reading | None:
-    """Fail for a new position at the market until this bar's vote is in. A veto would come too late to cancel it."""
+    """Fail for an entry at the market until this bar's vote is in. A veto would come too late to cancel it.
+
+    Manual trades, rolls and the adds of the book's `exits` do not wait.
+    """
     terms, view = entry.terms, entry.view
-    if isinstance(terms, Sizing) or terms.request or terms.adds or terms.limit_price or terms.trigger_price:
+    if isinstance(terms, Sizing) or terms.request or terms.limit_price or terms.trigger_price:
         return None
     lead = view.listings[entry.index][0]
-    wait = view.risk.constraint("refusal", view.instruments[lead])
-    if entry.is_roll or (wait and wait.reason == WAITING_FOR_EXITS):  # another wait would begin that one anew
-        return None
+    if terms.adds and not view.book.has_portfolio and terms.id not in view.strategy.ladders.of[lead].trades:
+        return None  # the book's `exits` propose an add only once
+    if entry.is_roll or view.risk.refusal(view.instruments[lead], WAITING_FOR_EXITS):
+        return None  # another wait would begin that one anew
     return FAILED if view.vote_due(lead, entry.now) else None
 
 

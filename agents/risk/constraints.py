@@ -95,7 +95,7 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     """Hold back the strategy's entry for as long as the reason for its rejection may last."""
     if event.request:
         return ()
-    is_dropped = event.adds and event.key not in risk.view.strategy.weights.goals
+    is_dropped = event.adds and event.reason != WAITING_FOR_VOTE and event.key not in risk.view.strategy.weights.goals
     k, when = risk.lead_of[event.instrument], When.NOT_REFUSED if is_dropped else proposed_again(event.reason)
     if not any(each.index in risk.listings[k] and each.adds for each in risk.state.waiting.values()):
         risk.lift("confirmation", risk.view.instruments[k])
@@ -150,7 +150,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
 
 def on_vote(risk: Risk, event: Event) -> Iterable[Event]:
     """End an instrument's wait for its vote with the next clock tick, whatever has come of the question."""
-    if (wait := risk.state.constraint("refusal", event.key)) and wait.reason == WAITING_FOR_VOTE:
+    if wait := risk.state.refusal(event.key, WAITING_FOR_VOTE):
         risk.impose(replace(wait, until=event.observed_at + risk.view.has_ticked(event.observed_at)))
         risk.time_refusals()
     return ()

@@ -137,6 +137,10 @@ class FillsState(Timed, kw_only=True):
     prices: np.ndarray
     expected_at: dict[str, int] = {}
     """While a market order has no fill: the end of the next bar. A simulated fill comes just before or after it."""
+    ended_moment: np.ndarray = msgspec.field(default_factory=lambda: np.full(1, -1))
+    """int64[1]: the time of the last prices before a later fill. They predate it, so no scan checks them again."""
+    unchecked_equity: float | None = None
+    """The equity at those prices if no scan has checked it. It is checked as soon as that fill is booked."""
 
 
 class SlippageState(State, kw_only=True):
@@ -150,7 +154,7 @@ class CustomState(Timed, kw_only=True):
     """`due` is the time of the next equity mark or of the day's end."""
 
     peak: float = 0.0
-    day: int = 0
+    day_end: int = 0
     day_start: float = 0.0
     halted: dict[str, int]
     """Breakers that have tripped or failed, each with the time from which it is checked again."""
@@ -252,10 +256,14 @@ class RiskState(Timed, kw_only=True):
         named = self.constraints.get(instrument)
         return named.get(name) if named else None
 
+    def refusal(self, instrument: str, reason: str) -> Constraint | None:
+        """Return the wait after an instrument's last entry was refused, if that was for this reason."""
+        wait = self.constraint("refusal", instrument)
+        return wait if wait and wait.reason == reason else None
+
     def failed_recheck(self, instrument: str) -> Constraint | None:
         """Return the refusal of an instrument's last entry, if it was approved and then no longer fitted."""
-        wait = self.constraint("refusal", instrument)
-        return wait if wait and wait.reason == NO_LONGER_FITS else None
+        return self.refusal(instrument, NO_LONGER_FITS)
 
     @cached_property
     def tripped(self) -> set[str]:

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, exact, level_on_tick, plain, subtract, to_step, to_tick
 from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import When, ends_signal, proposed_again, retry_bars
+from quorum.agents.common.rejections import WAITING_FOR_VOTE, When, ends_signal, proposed_again, retry_bars
 from quorum.agents.common.sizing import SIDE_OF, expected_fill, passed_level
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
@@ -98,7 +98,7 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
 
 
 def hand_over(strategy: Strategy, old: int, new: int, spread: float) -> None:
-    """Give a future the rungs and the levels of the one before, moved by the spread and without their orders."""
+    """Copy a future's rungs and levels to the next one, moved by the spread and without their orders."""
     of = strategy.state.ladders.of
     ladder = of[new] = replace(of[old], rungs=[*map(replace, of[old].rungs)], trades=of[new].trades, awaits_fills=False)
     ladder.levels, ladder.new_levels = (
@@ -353,8 +353,9 @@ def _must_wait(strategy: Strategy, k: int, ladder: Ladder, change: float) -> boo
         is_wanted = ladder.rung_of(key) is not None
         if (is_wanted and change > 0.0) if trade.left is None else not is_wanted:
             return True
-    view = strategy.view
-    if change > 0.0 and (wait := view.risk.failed_recheck(view.instruments[k])) and view.bars(k) < wait.until_bar:
+    view, name = strategy.view, strategy.view.instruments[k]
+    wait = view.risk.failed_recheck(name) or view.risk.refusal(name, WAITING_FOR_VOTE)
+    if change > 0.0 and wait and view.bars(k) < wait.until_bar:
         return True
     if change > 0.0 and any(each.index in view.listings[k] for each in view.orders.schedules.values()):
         return True
@@ -518,7 +519,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     if (trade := ladder.trades.pop(event.proposal, None)) and ends_signal(event):
         strategy.state.signals[k].proposed = trade.side  # there may have been others while it waited for a person
     if trade and (rung := ladder.rung_of(event.proposal)):
-        soon = 0 if when is When.OTHER_BARS else 1  # `_wait_for_fills` covers those
+        soon = 0 if when in (When.OTHER_BARS, When.VOTE) else 1  # `_wait_for_fills` and `_must_wait` cover those
         bars = retry_bars(strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else soon
         rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else strategy.view.bars(k) + bars
     return on_progress(strategy, event)
@@ -579,11 +580,12 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 
 def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterable[Event]:
-    """Note whether a resting order has ended through no fault of its own."""
+    """Note whether a resting order, or an add that no longer fitted, has ended through no fault of its own."""
     order = strategy.view.orders.known(event.order)
-    if order and order.price:
-        trade = strategy.state.ladders.of[strategy.listings[order.index][0]].trades.get(order.approval)
-        if trade:
+    if order and (order.price or order.adds):
+        view, k = strategy.view, strategy.listings[order.index][0]
+        trade = strategy.state.ladders.of[k].trades.get(order.approval)
+        if trade and (order.price or view.risk.failed_recheck(view.instruments[k])):
             trade.was_recalled = order.canceling or type(event) is OrderExpired
     return on_progress(strategy, event)
 

@@ -21,12 +21,13 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 
 def on_order_canceled(strategy: Strategy, event: OrderCanceled) -> Iterable[Event]:
-    """Propose an entry that no longer fitted, now that it cannot fill any more."""
+    """Propose an entry that no longer fitted, now that neither it nor its adds can fill any more."""
     view, order = strategy.view, strategy.view.orders.known(event.order)
     if order is None or order.role != "entry":
         return ()
     k = strategy.listings[order.index][0]
-    return close_gap(strategy, k, event) if view.risk.failed_recheck(view.instruments[k]) else ()
+    is_last = not any(each.role == "entry" and each.canceling for each in view.orders.in_flight(order.index))
+    return close_gap(strategy, k, event) if is_last and view.risk.failed_recheck(view.instruments[k]) else ()
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:

@@ -31,7 +31,7 @@ from quorum.agents.common.money import (
     subtract,
 )
 from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import EXIT_BARS, When, proposed_again
+from quorum.agents.common.rejections import EXIT_BARS, WAITING_FOR_VOTE, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.bars import DONE_UNTIL
 from quorum.agents.series.evaluate import described
@@ -48,6 +48,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, RuleFailed, TradeApproved, TradeRejected
+from quorum.schemas.events.execution import NO_ROOM, OrderCanceled
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -92,11 +93,14 @@ def _listen(strategy: Strategy, *, is_on: bool) -> None:
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     """Call the portfolio if its period has ended. Otherwise go on towards its last weights."""
     state, now, (_, timetable) = strategy.state.weights, event.observed_at, _parts(strategy)
-    if now < state.due:
+    if now < state.due and not strategy.view.risk.refusals.retried:
         return ()
     if (end := timetable.revised_end(state.period_ends_at)) != state.period_ends_at:
         state.period_ends_at, state.arrived = end, 0
         state.bars_at = min(state.bars_at, end)
+    if now < state.bars_at <= timetable.priced_at.max():  # the local clock is behind
+        state.due = state.bars_at
+        return ()
     answers: list[Event] = []
     if now >= state.bars_at and not timetable.is_partly_closed(state.bars_at):
         has_bars = _have_bars_arrived(strategy, now)
@@ -235,7 +239,8 @@ def _advance(strategy: Strategy, cause: Event) -> list[Event]:
     state.reducing = {key: None for key in state.reducing if view.orders.in_flight(index_of[key])}
     answers = [proposal for key in list(state.unchecked) for proposal in _compare(strategy, cause, key, equity())]
     can_wait = bool(state.expects_room and state.bars_to_wait)
-    state.increases = {} if state.is_waiting and can_wait else dict(_increases(strategy, equity))
+    awaits_votes = any(view.risk.refusal(key, WAITING_FOR_VOTE) for key in state.goals)
+    state.increases = {} if awaits_votes or (state.is_waiting and can_wait) else dict(_increases(strategy, equity))
     if state.increases:
         answers.append(strategy.emit(IncreasesProposed, cause, quantities=state.increases, can_wait=can_wait))
     return answers
@@ -262,6 +267,8 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
         if excess < ZERO:
             state.goals[key] = UNSIZED
             return ()
+        if wanted:  # fees in the coin leave part of a lot, which cannot be sold
+            wanted = add(wanted, subtract(excess, floor_to_step(excess, strategy.book.instruments[k].lot_size)))
     elif weight:
         state.goals[key] = UNSIZED
     if side or view.portfolio.quantity(k):
@@ -387,9 +394,12 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 def on_order_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
     """Go on once the orders that a rebalance waits for are done. A reduction that has failed is tried again."""
     state = strategy.state.weights
+    is_held = strategy.index_of.get(event.key) in strategy.view.portfolio.invested
+    if is_held and type(event) is OrderCanceled and event.reason == NO_ROOM:
+        state.goals.pop(event.key, None)  # or else each bar would order the same remainder
     if event.key in state.reducing and not strategy.view.orders.in_flight(strategy.index_of[event.key]):
         del state.reducing[event.key]
-        if type(event) is not PositionChanged and event.key not in state.unchecked:
+        if is_held and type(event) is not PositionChanged and event.key not in state.unchecked:
             state.unreduced[event.key] = None
         if event.key in state.unchecked or state.unreduced or (state.goals and not state.reducing):
             _tick_soon(strategy, event)

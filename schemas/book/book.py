@@ -324,9 +324,9 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def waits_for_votes(self) -> bool:
-        """Whether a rule's entries wait for the vote on their bar, because that takes at most a tenth of a bar."""
+        """Whether entries wait for the vote on their bar, because that takes at most a tenth of a bar."""
         is_quick = 10 * self.analysts.deadline_s <= self.features.bar_s
-        return bool(self.analysts.models) and is_quick and not self.has_portfolio
+        return bool(self.analysts.models) and is_quick and not self.votes_on_weights
 
     @property
     def votes_on_weights(self) -> bool:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from decimal import Decimal
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.running import continued, locked_in
 from quorum.agents.series.evaluate import Runtime
@@ -14,7 +16,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import ConfirmationRequested, RuleFailed, TradeRejected
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import NO_ROOM, OrderRequested, PositionAdjusted
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.strategies.load import load
 from tests.agents.answers import canceled, expired, filled, rejected, vote
@@ -24,6 +27,7 @@ from tests.agents.test_manual import request, unlock
 from tests.agents.trading import fill_all
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
+from tests.streams.accounts import with_account
 
 FIXED, MONTHLY = 'return {"BTC": 0.6, "ETH": 0.4}', 'every="month"'
 BOUGHT = ["buy 600 BTC", "buy 400 ETH"]
@@ -376,3 +380,41 @@ def test_a_reverse_split_does_not_reopen_a_complete_increase() -> None:
     fill_all(scene, step(scene, 1))
     scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=0.125))
     assert orders(step(scene, 2, 400, 200)) == []
+
+
+def test_a_reduction_is_in_whole_lots_although_a_fee_has_taken_part_of_one() -> None:
+    scene = scene_of(
+        'return {"BTC": 0.2 if day.held else 0.5}', terms='every="bar"', instruments=[{"id": BTC, "lot_size": 1}, ETH]
+    )
+    fill_all(scene, first := step(scene, 1))
+    fee = {"quantity": Decimal("-0.5"), "price": Decimal(0), "order": only(OrderRequested, first).id}
+    scene.send(make_input(PositionAdjusted, 1.5, BTC, reason="fee", **fee))
+    assert orders(step(scene, 2)) == ["sell 300 BTC"]
+
+
+@pytest.mark.parametrize(("reason", "again"), [(NO_ROOM, []), ("expired", ["buy 1 BTC"])])
+def test_a_remainder_without_room_at_the_venue_is_not_ordered_again(reason: str, again: list[str]) -> None:
+    scene = scene_of('return {"BTC": 0.5}')
+    order = only(OrderRequested, step(scene, 1))
+    scene.send(replace(filled(order, 100), quantity=Decimal(499), leaves_quantity=Decimal(1)))
+    scene.send(replace(canceled(order), reason=reason))
+    assert orders(step(scene, 2)) == again
+
+
+@pytest.mark.parametrize("is_real", [False, True])
+def test_an_entry_that_a_real_venue_has_hardly_filled_raises_an_alert(*, is_real: bool) -> None:
+    book = scene_of().desk.book
+    scene = Scene(with_account(book) if is_real else book, Runtime(load))
+    scene.send(clock(0))
+    first, second = all_of(OrderRequested, step(scene, 1))
+    scene.send(replace(filled(second, 100), quantity=Decimal(40), leaves_quantity=Decimal(360)))
+    assert [len(all_of(AlertRaised, scene.send(end))) for end in (expired(first), canceled(second))] == [is_real] * 2
+
+
+def test_a_rotation_goes_on_at_once_after_an_exit_whose_dust_was_written_off() -> None:
+    scene = scene_of(SWITCH, terms='every="bar"')
+    fill_all(scene, step(scene, 1))
+    sale, dust = only(OrderRequested, step(scene, 2)), Decimal("0.001")
+    scene.send(replace(filled(sale, 100), quantity=sale.quantity - dust, leaves_quantity=dust))
+    scene.send(make_input(PositionAdjusted, 2, BTC, reason="dust", quantity=-dust, price=Decimal(0), order=sale.id))
+    assert only(OrderRequested, scene.send(canceled(sale), clock(2.1))).key == ETH

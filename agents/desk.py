@@ -17,7 +17,7 @@ import numpy as np
 from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.periods import bar_periods
-from quorum.agents.common.records import SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT, WAKES_STRATEGY
+from quorum.agents.common.records import WAKES_STRATEGY
 from quorum.agents.common.seen import SeenEntries
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.market.agent import Market
@@ -137,6 +137,7 @@ class Desk:
             tripped=breakers.open_until,
             exposures=view.portfolio.exposures,
             fills_at=self.risk.fills_at,
+            ended_moment=self.risk.state.fills.ended_moment,
             foreign=view.portfolio.foreign,
             periods=bar_periods(self.book),
         )
@@ -187,7 +188,7 @@ class Desk:
         if answers:
             self._dispatch(answers, emitted)
         if self.view.changed:
-            while answers := _first_answers(self._last, entry):
+            while answers := _call(self._last, entry, until_answered=True):
                 self._dispatch(answers, emitted)
             self.view.changed.clear()
         if emitted:
@@ -235,14 +236,10 @@ class Desk:
     # Market data, in frames
 
     def skips_marks_in(self, frame: Frame) -> bool:
-        """Return whether a scan of this frame may handle marks. It cannot wait for late bars at midnight."""
-        if not self.can_skip_marks or self.book.breakers.max_daily_loss_pct is None:
-            return self.can_skip_marks
-        rows = (
-            (frame.kind, frame.occurred_at, frame.observed_at),
-            self.view.market.seen.T[[SEEN_KIND, SEEN_OCCURRED_AT, SEEN_AT]],
-        )
-        return not any(((kind == BAR) & (occurred != observed)).any() for kind, occurred, observed in rows)
+        """Return whether a scan of this frame may handle marks. It cannot wait for the bars of a feed."""
+        is_live = (frame.kind == BAR) & (frame.occurred_at != frame.observed_at)
+        was_live = map(self.view.has_live_bars, self.view.index_of.values())
+        return self.can_skip_marks and not (is_live.any() or any(was_live))
 
     def scan(
         self, frame: Frame, lo: int, hi: int, until: int = NEVER, watch: Watch | None = None, *, marks: bool = False
@@ -392,27 +389,18 @@ class Desk:
         self._gather()
 
 
-def _call(handlers: Iterable[_Bound], event: Event) -> list[Event]:
+def _call(handlers: Iterable[_Bound], event: Event, *, until_answered: bool = False) -> list[Event]:
     answers: list[Event] = []
     for handler, agent in handlers:
         try:
             emitted = handler(agent, event)
             if emitted:
                 answers += emitted
+                if until_answered and answers:
+                    break
         except Exception as error:
             raise _stopped(agent.name, event, error) from error
     return answers
-
-
-def _first_answers(handlers: Iterable[_Bound], event: Event) -> list[Event]:
-    """Call handlers until one answers."""
-    for handler, agent in handlers:
-        try:
-            if answers := [*handler(agent, event)]:
-                return answers
-        except Exception as error:
-            raise _stopped(agent.name, event, error) from error
-    return []
 
 
 def _is_turn(answer: Event, instrument: str) -> bool:

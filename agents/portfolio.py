@@ -165,13 +165,19 @@ class Portfolio(Agent[PortfolioState]):
         return changed
 
     def on_clock_ticked(self, event: ClockTicked) -> tuple[Event, ...]:
-        """Mark the book at each boundary of the interval after the first clock tick."""
+        """Mark the book at each boundary of the interval after the first clock tick.
+
+        A mark waits for the bars that end with it, but not beyond its minute, by which reports date it.
+        """
         now, state = event.observed_at, self.state
         if state.due == NEVER:
             state.due = self._boundary(now)
-        elif now >= state.due:
-            return (self.mark(now).marked(event, self.view.market.prices.tolist()),)
-        return ()
+        if now < state.due:
+            return ()
+        if (again_at := self.view.prices_due(now)) and again_at // NS_PER_MIN == state.due // NS_PER_MIN:
+            state.due = again_at
+            return ()
+        return (self.mark(now).marked(event, self.view.market.prices.tolist()),)
 
     def _boundary(self, now: int) -> int:
         return (now // self.every + 1) * self.every

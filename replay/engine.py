@@ -271,6 +271,8 @@ class Engine:
             self._start(self._pending[0][0])
         self._horizon = NEVER
         last, end = self.desk.portfolio.state.due, self.now if self._has_clock else NEVER
+        while again_at := self.desk.view.prices_due(last):
+            last = again_at
         while self._started:
             due, rank = self._next_due(self.desk.due)
             if due > last:

@@ -38,7 +38,7 @@ from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_o
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch, ranked
-from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.prices import PriceSampler, price_times
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.reports.measures.watch import TradingWatch
 from quorum.schemas.base import Event
@@ -210,7 +210,7 @@ class SharedData:
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
         self._noted = source.unmodeled
         self._sampled: dict[tuple[int, int], Prices] = {}
-        self._priced = Priced.at([frame.observed_at for frame in self.frames])
+        self._priced = Priced.at([*map(price_times, self.frames)])
 
     def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> Outcome:
         """Replay a book to its end and return the outcome. A caller's own `log` can measure more."""

@@ -97,7 +97,7 @@ class Projection:
     def profit_today(self, profit: Decimal) -> Decimal | None:
         """Return today's part of the profit since the book began; None if the start of the day is unknown.
 
-        A day begins with the first clock entry at or after 00:00 UTC, which is when the book is marked. No command
+        A day begins with the book's first equity mark at or after 00:00 UTC. No command
         resets this figure. The daily-loss breaker measures something else: the loss since then or since the book was
         last resumed, whichever is later.
         """

@@ -35,7 +35,7 @@ class Publisher(Protocol):
         """Queue an event. Raises BufferError if too many are waiting."""
 
     def poll(self, wait_s: float = 0.0) -> None:
-        """Give the queued events up to `wait_s` to leave."""
+        """Wait up to `wait_s` for the queued events to leave."""
 
     def confirm(self) -> None:
         """Wait until all queued events are stored."""

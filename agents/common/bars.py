@@ -18,6 +18,8 @@ FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0
 LATE_BAR_S = 60
 """Delay from which a bar is late, and opens no position. Trades take over from a feed of bars once two bars are missing
 and this time has passed, so exits keep working."""
+BAR_POLL_NS = NS_PER_S
+"""Interval at which a timer that waits for a bar looks again."""
 
 
 class Forming(NamedTuple):

@@ -40,15 +40,10 @@ def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: f
 
 
 @inlined
-def moment_of(occurred_at: int, observed_at: int) -> int:
-    """Return a price's time at its source, but none in the future. Live bars of one moment arrive one by one."""
-    return min(occurred_at, observed_at)
-
-
-@inlined
 def last_moment(seen: Ints, k: int) -> int:
-    """Return the moment of an instrument's last price. `seen` has `observed_at` first, and `occurred_at` last."""
-    return moment_of(seen[k, -1], seen[k, 0])
+    """Return when an instrument's last price occurred, the last column of `seen`."""
+    at: int = seen[k, -1]
+    return at
 
 
 @inlined
@@ -83,12 +78,17 @@ def keeps_equity(k: int, now: int, before: int, exposures: Floats, foreign: Floa
 
 
 @inlined
-def is_later(k: int, now: int, seen: Ints, last_at: int) -> bool:
-    """Return whether a moment is later than those of all known prices. `last_at` is that of the `k`-th instrument."""
+def ends_moment(k: int, now: int, seen: Ints, last_at: int, ended: int) -> bool:
+    """Return whether a price is later than all others, unless a fill has already `ended` their moment.
+
+    `last_at` is the moment of the `k`-th instrument's price before.
+    """
     for j in range(len(seen)):
-        if j != k and last_moment(seen, j) >= now:
+        if j != k:
+            last_at = max(last_at, last_moment(seen, j))
+        if last_at >= now:
             return False
-    return now > last_at
+    return last_at != ended
 
 
 @inlined

@@ -10,10 +10,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.frame import BAR
+from quorum.agents.common.bars import BAR_POLL_NS, LATE_BAR_S
 from quorum.agents.common.money import exact
-from quorum.agents.common.records import SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.orders.agent import Orders
 from quorum.agents.orders.children import Cancel, Child, End, next_move
@@ -51,7 +49,7 @@ def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
             age = orders.view.clocks[schedule.index].age(schedule.terms.observed_at, event.observed_at)
             step = min(age // orders.step_ns, orders.book.execution.steps)
             if step > schedule.step and _awaits_bar(orders, schedule, event.observed_at):
-                schedule.waits_until = event.observed_at + NS_PER_S
+                schedule.waits_until = event.observed_at + BAR_POLL_NS
             elif step > schedule.step:
                 schedule.step, schedule.waits_until = step, 0
                 orders.wake(schedule)
@@ -61,11 +59,9 @@ def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
 
 def _awaits_bar(orders: Orders, schedule: Schedule, now: int) -> bool:
     """Return whether the next step waits for a bar that a live feed has yet to deliver: half a step at most."""
-    seen = orders.view.market.seen[schedule.index]
-    is_live_feed = bool(seen[SEEN_KIND] == BAR and seen[SEEN_AT] > seen[SEEN_OCCURRED_AT])
     has_closed = orders.view.price_age(schedule.index, now) >= orders.book.features.bar_s * NS_PER_S
     until = orders.start_of(schedule, schedule.step + 1) + min(LATE_BAR_S * NS_PER_S, orders.step_ns // 2)
-    return is_live_feed and has_closed and now + NS_PER_S < until
+    return orders.view.has_live_bars(schedule.index) and has_closed and now + BAR_POLL_NS < until
 
 
 def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[Event]:

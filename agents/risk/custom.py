@@ -50,19 +50,18 @@ def adapt(risk: Risk, before: Book) -> None:
 
 
 def _account(risk: Risk, now: int) -> Account:
-    """Return the account, and note its peak and the start of its day."""
+    """Return the account, and note its peak."""
     state, view, open_on = risk.state.custom, risk.view, risk.view.open_on
     equity, time = float(view.equity()), float(now // NS_PER_S)
     state.peak = max(state.peak, equity)
-    if state.day != view.day(now):
-        state.day, state.day_start = view.day(now), equity
     positions = {
         key: float(multiply(subtract(open_on(k, 1), open_on(k, -1)), view.unit(k).copy_abs()))
         for key, k in sorted(risk.index_of.items())
         if (view.price(k) and view.is_member(k)) or open_on(k, 1) or open_on(k, -1)  # never a future member
     }
     clock = time, hour_of(time), int(weekday_of(time))
-    return Account(equity, float(view.cash()), positions, state.peak, state.day_start, *clock)
+    day_start = state.day_start if now < state.day_end else equity
+    return Account(equity, float(view.cash()), positions, state.peak, day_start, *clock)
 
 
 # Risk checks
@@ -110,9 +109,12 @@ def _fail(risk: Risk, cause: Event, name: str, error: str) -> list[Event]:
 
 
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
-    """Check at the first tick, at each equity mark and at the day's end."""
+    """Check at the first tick, at each equity mark and at the day's end, once the bars of that moment are in."""
     state, now = risk.state.custom, event.observed_at
     if now < state.due < NEVER:
+        return ()
+    if again_at := risk.view.prices_due(now):
+        state.due = again_at
         return ()
     every = risk.book.mark_every_min * NS_PER_MIN
     state.due = min((now // every + 1) * every, risk.view.day_end(now))
@@ -125,9 +127,17 @@ def on_trade_proposed(risk: Risk, event: TradeProposed) -> Iterable[Event]:
 
 
 def check(risk: Risk, event: Event) -> Iterator[Event]:
-    """Call every breaker that is not open."""
-    halted, now = risk.state.custom.halted, event.observed_at
-    account = _account(risk, now)
+    """Call every breaker that is not open. A day that has ended is first checked once more, with its last bar."""
+    state, now = risk.state.custom, event.observed_at
+    if now >= state.day_end and type(event) is ClockTicked:  # a fill or a proposal may precede the last bars
+        yield from _call_breakers(risk, event, state.day_end - NS_PER_S) if state.day_end else ()
+        state.day_end, state.day_start = risk.view.day_end(now), float(risk.view.equity())
+    yield from _call_breakers(risk, event, now)
+
+
+def _call_breakers(risk: Risk, event: Event, now: int) -> Iterator[Event]:
+    """Call the breakers as of `now`. A halt for the rest of a day that is over trips nothing."""
+    halted, account = risk.state.custom.halted, _account(risk, now)
     for name, function in _functions(risk, "breaker"):
         try:
             halt = None if now < halted.get(name, 0) else _halt(function(_copy(account)))
@@ -137,6 +147,8 @@ def check(risk: Risk, event: Event) -> Iterator[Event]:
             continue
         if halt is not None:
             until = now + ceil(halt.minutes * NS_PER_MIN) if halt.minutes else 0
+            if now < event.observed_at and 0 < until < event.observed_at + NS_PER_S:
+                continue
             halted[name] = until or NEVER
             yield trip_custom(risk, event, "custom", printable(f"{name}: {halt.reason}"), until)
 

@@ -91,13 +91,17 @@ def on_action_applied(rollout: Rollout, event: ActionApplied) -> Iterable[Event]
 
 
 def on_clock_ticked(rollout: Rollout, event: ClockTicked) -> list[Event]:
-    """Close the rounds that are over, and act on the new records."""
+    """Close the rounds that are over, once their last bars are in, and act on the new records."""
     answers: list[Event] = []
     _start_answers(rollout)
     if event.observed_at >= rollout.state.due:
         for name, trial in rollout.state.trials.items():
             while trial.rounds and trial.rounds[0].due <= event.observed_at:
-                answers += _close(rollout, event, name, trial, trial.rounds.pop(0))
+                asked = (rollout.index_of[each.instrument] for each in trial.rounds[0].questions.values())
+                if again_at := rollout.view.live_bars_due(asked, event.observed_at):
+                    trial.rounds[0].due = again_at
+                else:
+                    answers += _close(rollout, event, name, trial, trial.rounds.pop(0))
         rollout.reset_due()
     return answers
 

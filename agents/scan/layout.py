@@ -39,6 +39,8 @@ class Arrays(NamedTuple):
     """Portfolio: units held, times the multiplier."""
     fills_at: Ints
     """Risk: see `Risk.fills_at`."""
+    ended_moment: Ints
+    """Risk: see `FillsState.ended_moment`. One row."""
     foreign: Floats
     """Portfolio: see `PortfolioState.foreign`."""
     periods: Periods
@@ -54,6 +56,7 @@ class Terms(NamedTuple):
     limits: Limits
     open_until: tuple[int, int]
     day_start: float
+    ended_moment: int
 
 
 class Bounds(NamedTuple):
@@ -100,7 +103,9 @@ class MarkTicks(NamedTuple):
 def terms_of(k: int, state: Arrays) -> Terms:
     """Read the terms for an instrument's rows."""
     limits, until = Limits(state.limits[0], state.limits[1], state.limits[2]), (state.tripped[0], state.tripped[1])
-    return Terms(state.wake[k, 0], state.wake[k, 1], state.ema_bars, limits, until, state.marks[DAY_START])
+    return Terms(
+        state.wake[k, 0], state.wake[k, 1], state.ema_bars, limits, until, state.marks[DAY_START], state.ended_moment[0]
+    )
 
 
 @inlined

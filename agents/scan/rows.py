@@ -7,14 +7,13 @@ from quorum.agents.common.indicators import ema_side, step
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.limits import (
     are_all_priced,
+    ends_moment,
     equity_with,
-    is_later,
     is_limited,
     keeps_equity,
     last_moment,
     latest,
     losses,
-    moment_of,
 )
 from quorum.agents.common.periods import rows_of
 from quorum.agents.common.records import (
@@ -60,11 +59,11 @@ def check(
     and that of the row which this scan has just passed, or 0. Equity is checked once every instrument held has a price
     of the same moment. If one of them gets none, the equity so far is checked when time moves on.
     """
-    equity, is_judged, now = 0.0, False, moment_of(times[0], times[1])
+    equity, is_judged, now = 0.0, False, times[0]
     if is_limited(terms.limits) and not keeps_equity(k, now, last[2], exposures, foreign):
         if are_all_priced(k, now, seen, exposures, fills_at):
             equity, is_judged = equity_with(k, row.price, prices, exposures, cash, foreign), True
-        elif is_later(k, now, seen, last[1]):
+        elif ends_moment(k, now, seen, last[1], terms.ended_moment):
             equity, is_judged = equity_with(k, last[0], prices, exposures, cash, foreign), True
     bits = FLASH_MOVE if row.closes != 0.0 and abs(row.closed.move) * 100.0 > terms.limits.move else 0
     if is_judged:
@@ -87,7 +86,7 @@ def wakes(row: Features, terms: Terms) -> int:
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
     """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, fills_at, foreign, periods = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, fills_at, _, foreign, periods = state
     k = instrument[i]
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings), sessions)
@@ -113,7 +112,7 @@ def skip_rows(
     Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, fills_at, foreign, periods = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, fills_at, _, foreign, periods = state
     fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
@@ -125,7 +124,7 @@ def skip_rows(
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
             break
-        row, peak, last = after, high, (after.price, moment_of(times[0], times[1]), 0)
+        row, peak, last = after, high, (after.price, occurred_at[i], 0)
         i += 1
         # Most ticks close no bar. Their own loop carries no indicators, so what it changes stays in registers.
         while i < hi and kind[i] != BAR and instrument[i] == k and observed_at[i] < before:
@@ -138,11 +137,8 @@ def skip_rows(
             )
             if broken:
                 break
-            row, peak, last = (
-                Features(after.price, 0.0, row.closed, after.forming),
-                high,
-                (after.price, moment_of(times[0], times[1]), 0),
-            )
+            row = Features(after.price, 0.0, row.closed, after.forming)
+            peak, last = high, (after.price, occurred_at[i], 0)
             i += 1
     if i > lo:
         store_row(rows, k, row)
@@ -199,7 +195,7 @@ def scan(
             if i == stop_at:
                 break
             before = until if mark_at >= until else mark_at + 1
-            passed_at = moment_of(frame.occurred_at[i - 1], observed_at[i - 1]) if i > lo else 0
+            passed_at = frame.occurred_at[i - 1] if i > lo else 0
             i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, stop_at), before, passed_at)
             if needs_answer:
                 break

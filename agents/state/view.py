@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from decimal import Context, Decimal
 from itertools import chain
 from math import fsum
 from typing import Literal, NamedTuple, get_args
 
-from quorum.agents.common.bars import LATE_BAR_S, Forming, grace_ns, routing_deadline
+from quorum.agents.common.bars import BAR_POLL_NS, LATE_BAR_S, Forming, grace_ns, routing_deadline
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
 from quorum.agents.common.frame import BAR, Floats
 from quorum.agents.common.limits import equity_with, fall_pct
@@ -257,30 +257,43 @@ class View:
         """Return the trading time since an instrument's last price occurred, in ns."""
         return self.clocks[index].age(self.priced_at(index), now)
 
-    def awaits_bar(self, index: int, now: int) -> bool:
-        """Return whether a bar has just ended, and what closes it may still come. Archived bars are never late."""
-        seen, bar_ns, grace = self.market.seen.item, self.book.features.bar_s * NS_PER_S, self.bar_grace_ns
-        is_bar, calendar = seen(index, SEEN_KIND) == BAR, self.calendars[index]
-        if is_bar and seen(index, SEEN_AT) == seen(index, SEEN_OCCURRED_AT):
-            return False
-        if is_bar and calendar and self.priced_at(index) < calendar.next_close(now - grace) <= now:
-            return True
+    def has_live_bars(self, index: int) -> bool:
+        """Return whether an instrument's last price is a bar that was not observed exactly at its end, as live."""
+        seen = self.market.seen.item
+        return bool(seen(index, SEEN_KIND) == BAR and seen(index, SEEN_AT) != seen(index, SEEN_OCCURRED_AT))
+
+    def bar_due(self, index: int, now: int) -> int:
+        """Return when to look again if a bar has just ended, and what closes it may still come; otherwise 0.
+
+        A replayed bar precedes the clock tick of its end, and a live one follows it. So timers that need it wait.
+        """
+        bar_ns, grace, calendar = self.book.features.bar_s * NS_PER_S, self.bar_grace_ns, self.calendars[index]
+        is_bar = self.market.seen.item(index, SEEN_KIND) == BAR
+        if is_bar and not self.has_live_bars(index):
+            return 0
         bar = Forming(*self.market.rows[index, FORMING:].tolist())
         start = int(bar.time if bar.is_open else bar.done_until) * NS_PER_S
         end = now - (now - start) % bar_ns
-        return start < end and now - end < grace and self.clocks[index].age(end - bar_ns, end) > 0
+        has_ended = start < end and now - end < grace and self.clocks[index].age(end - bar_ns, end) > 0
+        has_closed = is_bar and calendar and self.priced_at(index) < calendar.next_close(now - grace) <= now
+        return now + BAR_POLL_NS if has_ended or has_closed else 0
 
-    def awaits_prices(self, now: int) -> bool:
-        """Return whether a bar has just ended that will value a position, or may show the fill of an entry."""
-        at_stake = *self.portfolio.invested, *self.orders.busy
-        return any(self.market.seen.item(k, SEEN_KIND) == BAR and self.awaits_bar(k, now) for k in at_stake)
+    def live_bars_due(self, indices: Iterable[int], now: int) -> int:
+        """Like `bar_due`, for any of these instruments that gets bars from a feed. A tick's price is never awaited."""
+        return next(filter(None, (self.bar_due(k, now) for k in indices if self.has_live_bars(k))), 0)
+
+    def prices_due(self, now: int) -> int:
+        """Like `bar_due`, for any bar that will value a position, or may show the fill of an entry."""
+        return self.live_bars_due(chain(self.portfolio.invested, self.orders.busy), now)
 
     def vote_due(self, index: int, now: int) -> int:
         """Return until when to wait for a question that is due or open: its deadline, or a stale price. Else 0."""
         state, key, settings = self.voting, self.instruments[index], self.book.analysts
         until = now - now % (settings.every_min * NS_PER_MIN) + self.bar_grace_ns + settings.deadline_s * NS_PER_S
         until = min(until, now + (self.risk.limits.max_price_age_s - 1) * NS_PER_S - self.price_age(index, now))
-        is_due = key in state.questions.awaited or now >= max(state.questions.due, state.questions.next_at)
+        is_given_up = self.book.has_portfolio and self.bar_due(index, now)  # a rebalance goes on without that bar
+        is_awaited = key in state.questions.awaited and not is_given_up
+        is_due = is_awaited or now >= max(state.questions.due, state.questions.next_at)
         searched = (each.draft for each in state.documents.open.values())
         questions = chain[OpenQuestion | QuestionAsked](
             state.consensus.open.values(), state.screen.asked.values(), searched

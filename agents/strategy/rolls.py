@@ -125,7 +125,7 @@ def drop_unwanted(strategy: Strategy, entry: Event) -> Iterable[Event]:
 
 
 def adapt(strategy: Strategy, before: Book) -> None:
-    """Give up a roll whose two contracts no longer follow each other."""
+    """Abandon a roll whose two contracts no longer follow each other."""
     links = {(each.id, each.roll_to) for each in strategy.book.instruments}
     for each in before.instruments:
         if each.roll_to and each.roll_to in strategy.index_of and (each.id, each.roll_to) not in links:
@@ -133,7 +133,7 @@ def adapt(strategy: Strategy, before: Book) -> None:
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
-    """Give up a roll that would have to wait long. If its side is still wanted afterwards, that is a new trade."""
+    """Abandon a roll that would have to wait long. If its side is still wanted afterwards, that is a new trade."""
     if not event.request and proposed_again(event.reason) not in _SHORT_WAITS:
         _drop(strategy, strategy.index_of[event.key])
     return ()

@@ -225,8 +225,8 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     if now < state.due:
         return ()
     for k, at in enumerate(state.ends_at):
-        if at <= now and strategy.view.awaits_bar(k, now):
-            state.ends_at[k] = now + NS_PER_S
+        if at <= now:
+            state.ends_at[k] = strategy.view.bar_due(k, now) or at
     state.due, ended = min(state.ends_at), [k for k, at in enumerate(state.ends_at) if at <= now]
     return [end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)]
 

@@ -114,7 +114,7 @@ class RuleRunner:
             values[k, columns] = position._replace(peak=peak, bars=bars)
 
     def hand_over(self, old: int, new: int, spread: float, *, with_state: bool) -> None:
-        """Give the rule in one future the `last` and the `position` that it has in another, moved by the spread."""
+        """Copy the rule's `last` and `position` from one future to another, moved by the spread."""
         values, graph = self.rewind()[0], self.graph
         self.set_last(new, Wanted(*values[old, graph.offsets[-2] :].tolist()).restated(spread=spread))
         if with_state and graph.memory is not None:

@@ -93,10 +93,11 @@ def _over(voting: Voting, now: int) -> list[Prediction]:
         k, started_at = prediction.index, prediction.started_at
         ends_at = started_at and voting.view.clocks[k].after(started_at, prediction.horizon_ns)
         has_run = not prediction.awaits and ends_at <= now and voting.view.priced_at(k) > started_at
-        if has_run and voting.view.market.seen.item(k, SEEN_AT) > prediction.made_at:
+        again_at = voting.view.bar_due(k, now) if voting.view.has_live_bars(k) else 0
+        if has_run and not again_at and voting.view.market.seen.item(k, SEEN_AT) > prediction.made_at:
             over.append(heappop(state.open))
         else:
-            prediction.until = _boundary(voting, max(now + 1, ends_at))
+            prediction.until = again_at or _boundary(voting, max(now + 1, ends_at))
             heapreplace(state.open, prediction)
     state.due = state.open[0].until if state.open else NEVER
     over.sort(key=attrgetter("number"))

@@ -14,7 +14,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.bars import BAR_POLL_NS, LATE_BAR_S
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import SeenText
@@ -59,9 +59,9 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     else:
         boundary = max(now // voting.every + 1, -(-(now + voting.deadline) // voting.every)) * voting.every
         due, next_at = [*voting.index_of.values()], _before_opens(voting, now, boundary)
-    again_at = now + NS_PER_S
+    again_at = now + BAR_POLL_NS
     can_wait = again_at + voting.deadline <= next_at
-    late = {k for k in due if can_wait and view.awaits_bar(k, now) and _is_voted_on(voting, k)}
+    late = {k for k in due if can_wait and view.bar_due(k, now) and _is_voted_on(voting, k)}
     late = set(due) if late and voting.book.votes_on_weights else late
     state.awaited = [view.instruments[k] for k in sorted(late)]
     state.due, state.next_at = (again_at, next_at) if late else (next_at, 0)

@@ -17,7 +17,7 @@ from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, su
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.storage.spool import Column
@@ -48,8 +48,8 @@ class Priced(NamedTuple):
 
     @classmethod
     def at(cls, times: Sequence[Ints]) -> Priced:
-        """Summarize the times of prices, which come in ascending parts."""
-        first, last = min((int(at[0]) for at in times), default=0), max((int(at[-1]) for at in times), default=0)
+        """Summarize the times of prices, which come in parts."""
+        first, last = min((int(at.min()) for at in times), default=0), max((int(at.max()) for at in times), default=0)
         is_priced = np.zeros(last // NS_PER_DAY + 1, np.bool_)
         for at in times:
             is_priced[(at[at > first] - 1) // NS_PER_DAY] = True
@@ -72,7 +72,7 @@ class Marking:
 
     def on_equity_marked(self, event: EquityMarked) -> None:
         self._mark, self._is_marked = _AMOUNTS(event), True
-        self._times.append(event.observed_at)
+        self._times.append(_minute(event))
         self._amounts.extend(map(float, self._mark))
 
     def marks(self, book: Book, first_clock: int, priced: Priced, closes: Mapping[str, float]) -> Marks:
@@ -110,7 +110,7 @@ def marked_equity(
         if isinstance(e, PositionChanged):
             unmarked = positions[e.instrument] = e
             continue
-        at, values = (e.times, e.equities()) if isinstance(e, MarkedSpan) else ([e.observed_at], [e.equity])
+        at, values = (e.times, e.equities()) if isinstance(e, MarkedSpan) else ([_minute(e)], [e.equity])
         if (first := bisect_right(at, start)) < len(at):
             times += at[first:]
             equity += map(float, islice(values, first, None))
@@ -122,14 +122,19 @@ def marked_equity(
     return kept, column
 
 
+def _minute(mark: EquityMarked) -> int:
+    """Return the time that a mark stands for. A live one comes seconds later, but that of midnight still ends a day."""
+    return mark.observed_at - mark.observed_at % NS_PER_MIN
+
+
 def _columns(at: Sequence[int], amounts: Iterable[Iterable[float]], priced: Priced) -> tuple[Ints, list[Floats]]:
     """Return the last mark of each time as columns, with the last of all moved back to the last price."""
     times = np.array(at, np.int64)
+    earlier = times[times < times[-1]]
+    if len(earlier) and earlier[-1] <= priced.last < times[-1] and priced.last > times[0]:
+        times[len(earlier) :] = priced.last
     is_last = np.append(np.diff(times) > 0, True)
-    times = times[is_last]
-    if len(times) > 1 and times[-2] < priced.last < times[-1]:
-        times[-1] = priced.last
-    return times, [np.fromiter(column, np.float64)[is_last] for column in amounts]
+    return times[is_last], [np.fromiter(column, np.float64)[is_last] for column in amounts]
 
 
 def _valued(

@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.common.bars import Forming, build_bar, forming_of, price_of, store_forming
+from quorum.agents.common.bars import LATE_BAR_S, Forming, build_bar, forming_of, price_of, store_forming
 from quorum.agents.common.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.periods import Periods, bar_periods, rows_of
@@ -33,6 +33,13 @@ class FirstCandles(NamedTuple):
     """0 if none are kept."""
     rows: Floats
     """Open, high, low, close and volume; when the first bar opened, in s; and when it was observed, in ns."""
+
+
+def price_times(frame: Frame) -> Ints:
+    """Return from when each row counts: once observed, or from its end if it is a bar that comes within a minute."""
+    delay = frame.observed_at - frame.occurred_at
+    is_awaited = (frame.kind == BAR) & (delay > 0) & (delay < LATE_BAR_S * NS_PER_S)
+    return np.where(is_awaited, frame.occurred_at, frame.observed_at) if is_awaited.any() else frame.observed_at
 
 
 class PriceSampler:
@@ -59,9 +66,8 @@ class PriceSampler:
         samples = instruments, times, prices
         candles = FirstCandles(self._candle_s, np.empty((rows + 2 if self._candle_s else 1, 7)))
         candles.rows[0] = self._growing
-        found, last = sample(
-            frame.columns, rows, self._every, self._bar_s, self._periods, self._state, samples, candles
-        )
+        columns = frame.columns._replace(observed_at=price_times(frame))
+        found, last = sample(columns, rows, self._every, self._bar_s, self._periods, self._state, samples, candles)
         self._candles.extend(candles.rows[:last].tobytes())
         self._growing[:] = candles.rows[last]
         kept = instruments[:found].astype(np.int16).tobytes(), times[:found].tobytes(), prices[:found].tobytes()
@@ -142,7 +148,7 @@ def sample(
     sampled, sampled_times, sampled_prices = samples
     (candle_s, joined), found, last = candles, 0, 0
     for i in range(rows):
-        k, now, price = instrument[i], observed_at[i], price_of(kind[i], values, i)
+        k, now, price = instrument[i], max(observed_at[i], times[instrument[i]]), price_of(kind[i], values, i)
         if now > ends[k]:
             sampled[found] = k
             sampled_times[found], sampled_prices[found] = (times[k], prices[k]) if ends[k] else (now, price)

@@ -270,8 +270,9 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     is_listed = all(each.action != "delisting" for each in market.actions)
     pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
-    if is_listed and market.end - last > usual and (holdings.was_held(last) or market.instrument.kind != "future"):
-        yield "ended", _days([last]) + ", with a position open" * holdings.was_held(last)
+    is_open = holdings.was_held(last + NS_PER_MIN)  # the last bar's fills may come a little after it
+    if is_listed and market.end - last > usual and (is_open or market.instrument.kind != "future"):
+        yield "ended", _days([last]) + ", with a position open" * is_open
     if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
         yield "stuck", f"since {_days([holdings.exit_at])}"
     holes = market.at[:-1][pauses > max(LONGEST_CLOSE_NS, 3 * market.step_ns)].tolist()

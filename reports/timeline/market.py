@@ -99,8 +99,8 @@ class Prices:
         return int(self._floats.item(INTERVAL_NS, row)) if self._ints.item(KIND, row) == BAR else 0
 
     def moments(self, rows: Ints) -> Ints:
-        """Return the moments of some rows, as `agents.common.limits.moment_of` does."""
-        return np.asarray(np.minimum(self._ints[OCCURRED_AT, rows], self._ints[OBSERVED_AT, rows]))
+        """Return when the events in some rows occurred, in ns."""
+        return np.asarray(self._ints[OCCURRED_AT, rows])
 
     def event(self, row: int, book: str) -> Event:
         """Return the event in a row, with the id that Quorum's own feeds would give it."""
@@ -159,9 +159,8 @@ class Market(dict[str, Prices]):
         """Append a frame whose rows have these journal positions."""
         self._seqs.frombytes(seqs.astype(np.int64).tobytes())
         self._times.frombytes(frame.observed_at.tobytes())
-        moments = np.minimum(frame.occurred_at, frame.observed_at)
-        self._moments.frombytes(moments.tobytes())
-        self._latest.frombytes(np.maximum.accumulate(np.maximum(moments, self._latest[-1])).tobytes())
+        self._moments.frombytes(frame.occurred_at.tobytes())
+        self._latest.frombytes(np.maximum.accumulate(np.maximum(frame.occurred_at, self._latest[-1])).tobytes())
         self.series, order = frame.series, frame.instrument.argsort(kind="stable")
         ends = np.bincount(frame.instrument).cumsum()
         for instrument, rows in zip(frame.instruments, np.split(order, ends[:-1]), strict=False):
@@ -208,6 +207,10 @@ class Market(dict[str, Prices]):
         """Return when the last market event up to a journal position was observed, or 0."""
         return self._times[bisect_right(self._seqs, seq, 1) - 1]
 
+    def moment_at(self, seq: int) -> int:
+        """Return the latest time at which a market event up to a journal position occurred, or 0."""
+        return self._latest[bisect_right(self._seqs, seq, 1) - 1]
+
     def is_checked(self, held: Iterable[str], after: int, until: int) -> bool:
         """Return whether prices between two journal entries begin a new moment, or complete one for all of `held`."""
         lo, hi = bisect_right(self._seqs, after, 1) - 1, bisect_right(self._seqs, until, 1) - 1
@@ -223,11 +226,13 @@ class Market(dict[str, Prices]):
         after: int,
         until: int,
         unfilled: Collection[int],
+        ended_moment: int,
     ) -> float | None:
         """Return the highest value of positions at the prices between two journal entries; None if there are none.
 
         It counts the values that the drawdown breaker checks; see `agents.scan.rows.check`. `last` has the
         prices at `after` that a corporate action may have restated, and `unfilled` the moments that lack a fill.
+        `ended_moment` is as in `FillsState`.
         """
         held = {each.instrument for each in exposures if each.instrument}
         needed = held.union(pair for each in exposures for pair, _ in each.pairs)
@@ -241,7 +246,8 @@ class Market(dict[str, Prices]):
             [(exposure, name, _)] = exposures
             return float((exposure * self[name].prices[slice(*spans[name])]).max())
         seqs, times = np.array(self._seqs[lo:hi]), np.array(self._moments[lo - 1 : hi])
-        is_later = times[1:] > np.array(self._latest[lo - 1 : hi - 1])
+        latest = np.array(self._latest[lo - 1 : hi - 1])
+        is_later = (times[1:] > latest) & (latest != ended_moment)
         matters = (times[1:] != times[:-1]) | (seqs == seqs[0])  # others repeat a value, unless they are needed prices
         for name in needed:
             matters[seqs.searchsorted(self[name].seqs[slice(*spans[name])])] = True

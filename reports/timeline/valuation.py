@@ -47,6 +47,8 @@ class Valuation:
         self._actions: dict[str, ActionApplied] = {}
         self._fills_at: dict[str, int] = {}
         """Like `FillsState.expected_at`."""
+        self._ended_moment = -1
+        """Like `FillsState.ended_moment`."""
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -111,7 +113,12 @@ class Valuation:
             if name in self._actions
         }
         highest = self._market.highest_value(
-            [each for each in held if each.amount], last, self._peak_seq, seq, {*self._fills_at.values()}
+            [each for each in held if each.amount],
+            last,
+            self._peak_seq,
+            seq,
+            {*self._fills_at.values()},
+            self._ended_moment,
         )
         self._peak_seq = seq
         if highest is not None:
@@ -328,10 +335,18 @@ class Valuation:
     def on_order_answered(
         self, event: execution.OrderFilled | execution.OrderCanceled | execution.OrderExpired | execution.OrderRejected
     ) -> None:
+        if type(event) is execution.OrderFilled and len(self._clocks) > 1:
+            self._end_moment(event)
         if event.key in self._fills_at and not self._has_unfilled(event.key, event.order):
             self.track_peak(event.seq)
             if (self._market.priced_at(event.key, event.seq) or 0) < self._fills_at[event.key]:
                 del self._fills_at[event.key]
+
+    def _end_moment(self, fill: Event) -> None:
+        has_paused = self._market.time_at(fill.seq) < fill.observed_at - grace_ns(self.book.features.bar_s)
+        if has_paused and self._ended_moment != (moment := self._market.moment_at(fill.seq)):
+            self.track_peak(fill.seq)
+            self._peak, self._ended_moment = max(self._peak, float(self.equity(fill.seq))), moment
 
     def _has_unfilled(self, instrument: str, but: str) -> bool:
         orders = (each.order for id, each in self._projection.orders.items() if id != but and not each.filled)

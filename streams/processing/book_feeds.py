@@ -114,7 +114,7 @@ class BookFeeds(Part):
         return newest is not None and not isinstance(newest[-1], BookChangeRequested | BookMoved)
 
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
-        """Give the book its history if it lacks bars, and note in `ends` where that ends. Raises UnreachableError."""
+        """Send the book its history if it lacks bars, and note in `ends` where that ends. Raises UnreachableError."""
         exchanges = (each for each in feeds.values() if isinstance(each, ExchangeFeed) and "bars" in each.publish)
         keys = {key for each in exchanges for key in each.key_by_symbol.values()}
         streams: list[Stream] = [(BarClosed, each.id) for each in book.instruments if each.id in keys]

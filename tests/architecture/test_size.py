@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_370,
+    "agents": 27_530,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_880,
@@ -15,15 +15,15 @@ BUDGETS = {
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_650,
-    "reports": 9_930,
+    "replay": 8_670,
+    "reports": 9_960,
     "research": 9_190,
-    "schemas": 7_190,
-    "storage": 5_290,
+    "schemas": 7_200,
+    "storage": 5_310,
     "strategies": 2_730,
-    "streams": 18_950,
+    "streams": 18_960,
     "testkit": 6_520,
-    "tests": 105_440,
+    "tests": 105_720,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from operator import attrgetter
 from pathlib import Path
 from random import Random
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -15,16 +17,22 @@ from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
-from quorum.schemas.book.book import Book
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
+from quorum.schemas.book.book import Book, settings_of
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.codec import decode
-from quorum.schemas.events.decisions import BreakerTripped
-from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached
+from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRequested
+from quorum.schemas.events.market import BarClosed, FundingSettled
+from quorum.schemas.events.rollout import CandidateScored
 from quorum.storage.book.files import load_book
-from tests.agents.builders import BTC, ETH, bar
+from tests.agents.builders import BTC, ETH, at, bar
+from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.replay.memorylog import MemoryLog
 from tests.strategies.models import write_model
+from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book, rule_file
 
 HOURLY: dict[str, Any] = {
@@ -36,22 +44,26 @@ FOLLOWS = "1 if bar.close > bar.open else -1"
 VOTER = {"models": 1, "analysts": {"every_min": 60}}
 
 
-def decisions(book: Book, most_delay_ms: int = 0) -> list[tuple[int, str, str]]:
-    """Return the minutes of the fills and the trips. All instruments have the same prices, and delays of their own."""
+def replayed(book: Book, most_delay_ms: int = 0, inputs: Iterable[Event] = ()) -> list[Event]:
+    """Return the log. All instruments have the same prices, and delays of their own; a slow clock's are negative."""
     moves, delays, price, bars = Random(1), Random(2), 100.0, list[BarClosed]()
     names = tuple(each.id for each in book.instruments)
     for hour in range(1, 240):
         first, price = price, round(price * (1 + moves.gauss(0, 0.02)), 2)
         for name in names:
             each = bar(60 * hour, price, max(first, price), min(first, price), name, open=first, interval_s=3600)
-            delay = most_delay_ms and delays.randint(1, most_delay_ms) * NS_PER_MS
+            delay = round(delays.uniform(0.01, 1) * most_delay_ms) * NS_PER_MS
             bars.append(replace(each, observed_at=each.observed_at + delay))
-    data, log = Data([Frame.of_events(sorted(bars, key=attrgetter("observed_at")), names)]), MemoryLog()
+    data, log = Data([Frame.of_events(sorted(bars, key=attrgetter("observed_at")), names)], inputs), MemoryLog()
     list(Backtest(book, data, ReplayGateway(book, RecordedVerdicts(), offline_voters(book)), sink=log))
-    events = (decode(line) for lines in log.lines.values() for line in lines)
+    return [decode(line) for lines in log.lines.values() for line in lines]
+
+
+def decisions(book: Book, most_delay_ms: int = 0) -> list[tuple[int, str, str]]:
+    """Return the minutes of the fills and the trips."""
     return sorted(
         (each.observed_at // NS_PER_MIN, each.key, each.side if isinstance(each, OrderFilled) else each.rule)
-        for each in events
+        for each in replayed(book, most_delay_ms)
         if isinstance(each, OrderFilled | BreakerTripped)
     )
 
@@ -76,7 +88,7 @@ def test_late_bars_change_no_decision(wants: str, changes: dict[str, Any]) -> No
     assert decisions(book, 3000) == on_time
 
 
-@pytest.mark.parametrize("most_delay_ms", [0, 3000])
+@pytest.mark.parametrize("most_delay_ms", [0, 3000, -900])
 @pytest.mark.parametrize("side", [1, -1])
 def test_one_leg_of_a_hedge_trips_no_breaker(side: int, most_delay_ms: int) -> None:
     limits = dict.fromkeys(("max_drawdown_pct", "max_daily_loss_pct", "max_rolling_loss_pct"), 0.1)
@@ -97,3 +109,132 @@ def test_a_days_loss_counts_although_another_position_has_no_bar() -> None:
     bars += [bar(60 * hour, 90.0, interval_s=3600) for hour in (24, 25)]
     list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
     assert run.desk.view.open_breaker(0, "no_increase") == "daily_loss"
+
+
+@pytest.mark.parametrize("every_min", [60, 1440])
+def test_marks_and_outcomes_have_the_bar_that_ends_with_them(every_min: int) -> None:
+    settings = HOURLY | VOTER | {"strategy": {"mode": "advisory"}, "mark_every_min": every_min}
+    book = rule_book(rule_file("return LONG"), **settings)
+    logs = replayed(book), replayed(book, 3000)
+    equities = [[each.equity for each in log if isinstance(each, EquityMarked)][:238] for log in logs]
+    returns = [[each.return_pct for each in log if isinstance(each, OutcomeMeasured)][:50] for log in logs]
+    assert min(len({*equities[0]}), len({*returns[0]})) > 8
+    assert (equities[1], returns[1]) == (equities[0], returns[0])
+
+
+def test_a_breaker_of_a_risk_file_sees_the_bar_that_ends_with_its_check() -> None:
+    source = """from quorum import Halt, breaker
+@breaker
+def bad_day(account):
+    return Halt("a bad day", 30) if account.equity < 0.997 * account.day_start else None
+"""
+    book = rule_book(rule_file("return LONG"), **HOURLY | {"risk": {"code": Code.of("risk.py", source)}})
+    assert len(on_time := decisions(book)) > 20
+    assert any(minute % 1440 == 0 for minute, *_ in on_time)  # a day's last bar counts for that day
+    assert decisions(book, 3000) == on_time
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual"])
+def test_a_fill_inside_a_late_bar_comes_before_the_payment_at_its_end(kind: str) -> None:
+    code, venue = rule_file("return Want(SHORT, stop=bar.close * 1.002)"), HOURLY["venue"] | {"borrow_pct": 36.5}
+    book = rule_book(code, [{"id": BTC, "kind": kind}], **HOURLY | {"venue": venue})
+    times = map(at, range(480, 14_000, 480))
+    rates = [FundingSettled(id=str(t), key=BTC, occurred_at=t, observed_at=t, rate=0.001) for t in times]
+    on_time, late = (
+        sum(float(each.amount) for each in replayed(book, delay_ms, rates) if isinstance(each, FundingPaid))
+        for delay_ms in (0, 3000)
+    )
+    assert on_time
+    assert late == pytest.approx(on_time, rel=0.03)  # its price is that of the bar before
+
+
+@pytest.mark.parametrize("most_delay_ms", [0, 3000])
+@pytest.mark.parametrize(
+    "code",
+    [
+        rule_file("return 1 if bar.hour % 2 else 0.5"),
+        portfolio_file("return {'BTC': 0.1 if 0.2 in day.last.values() else 0.2}"),
+    ],
+    ids=["ladder", "portfolio"],
+)
+def test_an_increase_waits_for_the_vote_on_its_bar(code: Code, most_delay_ms: int) -> None:
+    log = replayed(rule_book(code, **HOURLY | VOTER | {"strategy": {"mode": "advisory"}}), most_delay_ms)
+    vetoed = {x.observed_at // NS_PER_MIN for x in log if isinstance(x, ConsensusReached) and x.action == "SELL"}
+    bought = {x.observed_at // NS_PER_MIN for x in log if isinstance(x, OrderRequested) and x.side == "buy"}
+    assert min(len(vetoed), len(bought)) > 20
+    assert not vetoed & bought
+
+
+def test_a_future_is_settled_at_its_last_bar() -> None:
+    future = {"id": BTC, "kind": "future", "expiry": "2024-01-03T00:00:00Z", "close_before_expiry_min": 30}
+    book = rule_book(rule_file("return LONG"), [future], **HOURLY)
+    on_time, late = ([x.price for x in replayed(book, ms) if isinstance(x, OrderFilled)] for ms in (0, 3000))
+    assert (len(on_time), late) == (2, on_time)
+
+
+@pytest.mark.parametrize("wants", ["LONG", "bar.close < 110"], ids=["invested", "flat at the end"])
+def test_late_bars_change_no_figure(tmp_path: Path, wants: str) -> None:
+    def figures(delay_ms: int) -> list[float]:
+        (folder := tmp_path / str(delay_ms)).mkdir()
+        closes = [100.0 + day % 7 + day / 2 for day in range(60)]
+        import_bars(folder, BTC, dates("2024-01-01", 60), closes, f"--delay-ms={delay_ms}")
+        summary, names = summary_of(write_book(folder, [BTC], wants)), ("total_return_pct", "sharpe")
+        return [summary[part][name] for part in ("metrics", "buy_and_hold") for name in names]
+
+    assert all(on_time := figures(0))
+    assert figures(500) == on_time
+
+
+def test_an_add_that_no_longer_fits_after_the_other_bars_is_sized_again_at_once() -> None:
+    code, risk = (
+        rule_file("return 1 if bar.instrument or bar.hour >= 9 else 0.25"),
+        {"max_exposure_pct": 30, "order_pct": 20},
+    )
+    book = rule_book(code, (BTC, ETH), **HOURLY | {"risk": HOURLY["risk"] | risk})
+    rises = ((hour, name, rise * hour) for hour in range(1, 12) for name, rise in ((BTC, 0), (ETH, 1)))
+    bars = [bar(60 * hour, 100.0 + rise, key=name, interval_s=3600) for hour, name, rise in rises]
+    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    assert run.desk.view.portfolio.quantity(0) > 70
+
+
+def test_a_candidate_is_scored_on_the_bar_that_ends_its_round() -> None:
+    book = rule_book(rule_file("return LONG"), **HOURLY | VOTER | {"strategy": {"mode": "advisory"}})
+    settings = {
+        "models.new": {"kind": "trend"},
+        "rollout.candidates": [{"model": "new", "replaces": "m0"}],
+        "rollout.horizon_min": 60,
+    }
+    book = parse_book(with_values(msgspec.json.decode(settings_of(book)), settings))
+    on_time, late = ([x.performance for x in replayed(book, ms) if isinstance(x, CandidateScored)] for ms in (0, 3000))
+    assert on_time[230].outcomes > 30
+    assert late[230].accuracy == pytest.approx(on_time[230].accuracy, abs=0.001)
+
+
+def test_a_portfolio_trades_although_the_local_clock_is_behind() -> None:
+    book = rule_book(portfolio_file("return {'BTC': 0.1 if 0.2 in day.last.values() else 0.2}"), **HOURLY)
+    assert len(decisions(book, -900)) == len(decisions(book)) > 200
+
+
+@pytest.mark.parametrize("gap", [94.0, 106.0])
+@pytest.mark.parametrize(
+    "wants",
+    ["bar.hour >= 4", "bar.hour >= 4 or bar.instrument", "1 if (bar.hour >= 4) == bar.instrument else -1"],
+    ids=["two entries", "an entry beside a position", "a hedge reverses"],
+)
+def test_a_fill_after_a_gap_is_not_valued_at_the_price_before(wants: str, gap: float) -> None:
+    limits = dict.fromkeys(("max_drawdown_pct", "max_daily_loss_pct", "max_rolling_loss_pct"), 0.3)
+    book = rule_book(rule_file(f"return {wants}"), (BTC, ETH), breakers=limits, **HOURLY)
+    after = {BTC: gap, ETH: 100.0 if " or " in wants else gap}
+    bars = [bar(60 * n, after[x] if n > 5 else 100.0, key=x, interval_s=3600) for n in range(1, 9) for x in after]
+    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    assert float(run.desk.view.average_price(0)) == pytest.approx(gap, abs=0.1)
+    assert not run.desk.view.risk.set_by("breaker")
+
+
+def test_a_loss_beside_a_silent_position_counts_although_a_fill_comes_before_the_next_bar() -> None:
+    code = rule_file("return 1 if bar.hour >= 4 else 0.5")
+    book = rule_book(code, (BTC, ETH), breakers={"max_drawdown_pct": 0.5}, **HOURLY)
+    bars = [bar(60 * hour, 100.0, key=name, interval_s=3600) for hour in (1, 2) for name in (BTC, ETH)]
+    bars += [bar(60 * hour, 80.0 if hour == 5 else 100.0, interval_s=3600) for hour in range(3, 8)]
+    list(run := Backtest(book, Data([Frame.of_events(bars, (BTC, ETH))])))
+    assert run.desk.view.open_breaker(0, "no_increase", "flat") == "drawdown"

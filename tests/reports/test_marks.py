@@ -13,6 +13,7 @@ from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.state.portfolio import Accounts
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.marks import Marking, Priced, marked_equity
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from tests.agents.builders import make_book
 from tests.schemas.samples import sparse
@@ -30,16 +31,16 @@ Span = tuple[Decimal, dict[int, Decimal], list[tuple[float, float]], bool, bool]
 def test_spans_give_the_equity_of_their_events(spans: list[Span], first: int, length: int) -> None:
     events: list[EquityMarked | PositionChanged] = []
     mixed: list[EquityMarked | MarkedSpan | PositionChanged] = []
-    now = 10
+    now = step = 10 * NS_PER_MIN
     for cash, held, prices, is_scanned, has_fill in spans:
-        times = list(range(now, now := now + 10 * len(prices), 10))
+        times = list(range(now, now := now + step * len(prices), step))
         accounts = Accounts("b", "b/portfolio", cash, cash, cash, [*held], [*held.values()], cash)
         span = MarkedSpan(accounts, times, times, np.array(prices))
         marks = [mark for _, mark in span.events()]
         fills = [replace(sparse(PositionChanged), instrument=INSTRUMENT, quantity=cash, cash=cash)] * has_fill
         events += [*marks, *fills]
         mixed += [span, *fills] if is_scanned else [*marks, *fills]
-    run = BOOK, 0, Priced(np.zeros(1, np.int64), first, first + length), {INSTRUMENT: 0.3}
+    run = BOOK, 0, Priced(np.zeros(1, np.int64), first * NS_PER_MIN, (first + length) * NS_PER_MIN), {INSTRUMENT: 0.3}
     marking = Marking()
     for event in events:
         handlers_of(Marking)[type(event)](marking, event)

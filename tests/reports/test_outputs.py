@@ -101,9 +101,9 @@ def test_time_before_the_first_price_does_not_lengthen_the_run(tmp_path: Path) -
 def test_the_last_of_two_simultaneous_marks_counts(tmp_path: Path) -> None:
     run = FakeRun(tmp_path / "run", book_of(BTC))
     run.price(BTC, START, 100.0)
-    run.mark(START + 1)
+    run.mark(START + NS_PER_MIN)
     run.cash += 10
-    run.mark(START + 1)
+    run.mark(START + NS_PER_MIN)
     assert finish(run.write(), {}, report=False).end_equity == 100_010.0
 
 

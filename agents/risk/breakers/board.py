@@ -10,7 +10,7 @@ from quorum.agents.common.records import DAY_START, HIGHEST
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint, Effect
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerReset, BreakerTripped
@@ -128,7 +128,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
         update_deadlines(risk)
     if now < state.due:
         return ()
-    state.waits_until = now + NS_PER_S if risk.view.awaits_prices(now) else 0
+    state.waits_until = risk.view.prices_due(now)
     if state.waits_until:
         update_deadlines(risk)
         return ()

@@ -1,6 +1,7 @@
 """Checks the limits on losses after each fill or payment, since the next price may be a whole bar away.
 
-A fill records no peak: more fills of the same moment may follow.
+A moment is a time at which prices occurred. Its equity counts once every position has a price of it, or else when a
+later price or fill ends it. No peak is recorded just after a fill: more fills may follow.
 """
 
 from __future__ import annotations
@@ -9,14 +10,15 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.limits import latest
-from quorum.agents.common.records import HIGHEST, SEEN_AT, SEEN_INTERVAL_NS, SEEN_KIND
+from quorum.agents.common.records import HIGHEST, SEEN_AT, SEEN_INTERVAL_NS, SEEN_KIND, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.losses import check_losses, is_unchecked
-from quorum.agents.risk.breakers.rolling import check_rolling_loss
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.agents.risk.breakers.rolling import check_rolling_loss, record_equity
+from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved
@@ -28,10 +30,14 @@ def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
     view, k = risk.view, risk.index_of[event.instrument]
     rests = event.limit_price or event.trigger_price or event.style
     if len(view.instruments) > 1 and not rests and view.market.seen.item(k, SEEN_KIND) == BAR:
-        end = view.clocks[k].after(view.priced_at(k), view.market.seen.item(k, SEEN_INTERVAL_NS))
+        end = _next_bar_end(risk, k)
         risk.state.fills.expected_at[event.instrument] = risk.fills_at[k] = end
         risk.state.fills.due = min(risk.state.fills.due, max(end, event.observed_at + 1))
     return ()
+
+
+def _next_bar_end(risk: Risk, k: int) -> int:
+    return risk.view.clocks[k].after(risk.view.priced_at(k), risk.view.market.seen.item(k, SEEN_INTERVAL_NS))
 
 
 def on_order_ended(risk: Risk, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterable[Event]:
@@ -60,48 +66,79 @@ def on_overdue(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     if now < state.due:
         return ()
     over = np.flatnonzero((risk.fills_at > 0) & (risk.fills_at <= now)).tolist()
-    live = (k for k in over if view.market.seen.item(k, SEEN_AT) > view.priced_at(k))
-    if view.awaits_prices(now) or any(
-        now < risk.fills_at[k] + view.bar_grace_ns and _has_unfilled(risk, k) for k in live
-    ):
-        state.due = now + NS_PER_S
+    recent = (k for k in over if view.has_live_bars(k) and now < risk.fills_at[k] + view.bar_grace_ns)
+    if view.prices_due(now) or any(_has_unfilled(risk, k) for k in recent):
+        state.due = now + BAR_POLL_NS
         return ()
     state.expected_at = {name: at for name, at in state.expected_at.items() if at > now}
     risk.fills_at[over], state.due = 0, min(state.expected_at.values(), default=NEVER)
     if not over or is_unchecked(risk):
         return ()
-    equity, marks = view.float_equity(), risk.state.breakers.marks
+    _record_peak(risk)
+    return _check(risk, event, _equity(risk))
+
+
+def _record_peak(risk: Risk) -> None:
+    equity, marks = risk.view.float_equity(), risk.state.breakers.marks
     marks[HIGHEST] = max(marks[HIGHEST], equity)
     if risk.book.breakers.max_rolling_loss_pct:
         last = risk.state.rolling.windows.equity
         last[0] = max(last[0], equity)
-    return _check(risk, event)
 
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
-    """Note the price, and that this fill is no longer expected."""
-    fills, k = risk.state.fills, risk.index_of[event.key]
-    fills.at[k], fills.prices[k] = min(event.occurred_at, event.observed_at), float(event.price)
+    """Note the price, and that this fill is no longer expected. One that comes after a pause ends the last moment."""
+    view, fills, k, now = risk.view, risk.state.fills, risk.index_of[event.key], event.observed_at
+    seen, lately = view.market.seen, now - view.bar_grace_ns
+    follows_close = event.occurred_at < lately  # a fill at a bar's open has the time of the close before
+    fills.at[k], fills.prices[k] = min(event.occurred_at + follows_close, now), float(event.price)
+    if len(seen) > 1 and seen[:, SEEN_AT].max() < lately:
+        _end_moment(risk)
     if event.key in fills.expected_at:
         _stop_expecting(risk, event.key, event.order, risk.view.priced_at(k))
     return ()
 
 
+def _end_moment(risk: Risk) -> None:
+    """Record the equity before a fill is booked. Afterwards, the old prices would show a gap as a gain or a loss."""
+    fills, seen = risk.state.fills, risk.view.market.seen
+    if fills.ended_moment[0] != (moment := seen[:, SEEN_OCCURRED_AT].max()):
+        fills.ended_moment[0] = moment
+        _record_peak(risk)
+        if is_unchecked(risk):
+            fills.unchecked_equity = risk.view.float_equity()
+            record_equity(risk, int(seen[:, SEEN_AT].max()), fills.unchecked_equity)
+
+
 def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
-    """Check equity, unless the prices of this moment are still arriving. The last of them checks it then."""
-    return () if _are_arriving(risk, event.observed_at) else _check(risk, event)
+    """Check equity, unless the prices or fills of this moment are still arriving. The last of them checks it then."""
+    before, risk.state.fills.unchecked_equity = risk.state.fills.unchecked_equity, None
+    if before is not None:
+        return _check(risk, event, min(before, _equity(risk)))
+    if len(risk.index_of) > 1 and (_awaits_prices if is_unchecked(risk) else _awaits_fills)(risk, event):
+        return ()
+    return _check(risk, event, _equity(risk))
 
 
-def _check(risk: Risk, event: Event) -> list[Event]:
-    equity = _equity(risk)
+def _check(risk: Risk, event: Event, equity: float) -> list[Event]:
     return [*check_losses(risk, event, equity), *check_rolling_loss(risk, event, equity)]
 
 
-def _are_arriving(risk: Risk, now: int) -> bool:
-    """Return whether only some of the positions have their newest prices and fills, and the rest are expected."""
-    if len(seen := risk.view.market.seen) == 1 or not is_unchecked(risk):
+def _awaits_prices(risk: Risk, event: PositionChanged) -> bool:
+    """Return whether the prices and fills that the newest moment lacks are still expected."""
+    seen, now = risk.view.market.seen, event.observed_at
+    if (moment := seen[:, SEEN_OCCURRED_AT].max()) == risk.state.fills.ended_moment[0]:
         return False
-    return bool(seen[:, SEEN_AT].max() >= now or latest(seen) in risk.fills_at or risk.view.awaits_prices(now))
+    return bool(max(moment, seen[:, SEEN_AT].max()) >= now or moment in risk.fills_at or risk.view.prices_due(now))
+
+
+def _awaits_fills(risk: Risk, event: PositionChanged) -> bool:
+    """Return whether a fill is newer than its price, and another position's market order is due in the same bar."""
+    k = risk.index_of[event.key]
+    if risk.state.fills.at[k] <= risk.view.priced_at(k):
+        return False
+    is_due = (risk.view.portfolio.exposures != 0) & (risk.fills_at == _next_bar_end(risk, k))
+    return bool(np.count_nonzero(is_due) > is_due[k])
 
 
 def _equity(risk: Risk) -> float:

@@ -59,7 +59,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     """Check a day's last prices before the next day begins, even if others are missing, as those of a closed market."""
     state, view, now = risk.state.breakers, risk.view, event.observed_at
     is_over = now >= max(state.day_end, state.due) and risk.book.breakers.max_daily_loss_pct is not None
-    is_due = is_over and is_unchecked(risk) and not view.awaits_prices(now)
+    is_due = is_over and is_unchecked(risk) and not view.prices_due(now)
     return check_losses(risk, event, view.float_equity()) if is_due else ()
 
 

@@ -14,7 +14,7 @@ from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.money import subtract
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach, find
-from quorum.agents.risk.breakers.windows import LOSS_SLOT_NS, MAX_ROWS_AHEAD, MIN_ROWS_AHEAD, RING, extremes
+from quorum.agents.risk.breakers.windows import LOSS_SLOT_NS, MAX_ROWS_AHEAD, MIN_ROWS_AHEAD, RING, extremes, remember
 from quorum.agents.state.risk import ROLLING, Constraint
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -98,6 +98,15 @@ def on_row(risk: Risk, event: Event) -> list[Event]:
     return answers
 
 
+def record_equity(risk: Risk, at: int, equity: float) -> None:
+    """Put the equity of a moment that the scan skips into the window, so that its peak expires."""
+    if risk.book.breakers.max_rolling_loss_pct:
+        windows, slot = risk.state.rolling.windows, at // LOSS_SLOT_NS
+        remember(windows.equities, 0, slot - 1, windows.equity.item(0), windows.equity.item(0))
+        remember(windows.equities, 0, slot, equity, equity)
+        windows.equity[0] = equity
+
+
 def check_rolling_loss(risk: Risk, cause: Event, equity: float) -> list[Event]:
     """Check an equity between two prices against the limit on the loss over 24 hours."""
     limit, slot = risk.book.breakers.max_rolling_loss_pct, cause.observed_at // LOSS_SLOT_NS
@@ -124,5 +133,6 @@ def _measure(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
         search.found.is_open.fill(0)
         for cell, _ in search.open:
             search.found.is_open[cell] = 1
-    account = portfolio.exposures, risk.fills_at, portfolio.cash_float, portfolio.foreign
+    ended = risk.state.fills.ended_moment.item()
+    account = portfolio.exposures, risk.fills_at, ended, portfolio.cash_float, portfolio.foreign
     return search.measure.call(frame.columns, lo, hi, windows, search.slot_ns, account, search.found)

@@ -15,9 +15,9 @@ from quorum.agents.common.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.agents.common.kernels import Specialized, in_place, inlined
 from quorum.agents.common.limits import (
     are_all_priced,
+    ends_moment,
     equity_with,
     fall_pct,
-    is_later,
     keeps_equity,
     last_moment,
     latest,
@@ -112,7 +112,7 @@ def measure(
     hi: int,
     windows: Windows,
     slot_ns: int,
-    account: tuple[Floats, Ints, float, Floats],
+    account: tuple[Floats, Ints, int, float, Floats],
     found: Breaches,
 ) -> int:
     """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does.
@@ -122,7 +122,7 @@ def measure(
     """
     kind, instrument, _, occurred_at, observed_at, values = frame
     moves, prices, seen, equities, last = windows
-    exposures, fills_at, cash, foreign = account
+    exposures, fills_at, ended_moment, cash, foreign = account
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
     bounds = found.bounds
     bounds.fill(inf)
@@ -135,7 +135,7 @@ def measure(
         first = high = low = close = price
         if kind[i] == BAR:
             began, high, low, close = ended - int(values[i, 5]), values[i, 1], values[i, 2], values[i, 3]
-            price = close if ended >= seen[k, 1] else prices[k]
+            price = close if occurred_at[i] >= seen[k, 1] else prices[k]
         elif kind[i] == QUOTE:
             spread = 10_000.0 * (values[i, 1] - values[i, 0]) / abs(price) if price != 0.0 else 0.0
             trips = spread > max_spread and is_new_breach(found, k, SPREAD, now, spread)
@@ -149,10 +149,12 @@ def measure(
             bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
-        before, moment = moment, ended
+        before, moment = moment, occurred_at[i]
         is_same = i > lo and keeps_equity(k, moment, before, exposures, foreign)
         whole = whole if is_same else max_loss < inf and are_all_priced(k, moment, seen, exposures, fills_at)
-        if max_loss < inf and (whole or (not is_same and is_later(k, moment, seen, last_moment(seen, k)))):
+        if max_loss < inf and (
+            whole or (not is_same and ends_moment(k, moment, seen, last_moment(seen, k), ended_moment))
+        ):
             own = price if whole else prices[k]
             equity = equity if is_same else equity_with(k, own, prices, exposures, cash, foreign)
             if not whole and are_all_priced(-1, latest(seen), seen, exposures, fills_at):
@@ -166,7 +168,7 @@ def measure(
                     loss = fall_pct(equity, extremes(equities, 0, slot, slot, equity)[0])
                     trips |= loss > max_loss and is_new_breach(found, 0, LOSS, now, loss)
                     peak_from, peak = slot, extremes(equities, 0, slot, NEVER, equity)[0]
-        prices[k], seen[k, 0], seen[k, 1] = price, now, max(ended, seen[k, 1])
+        prices[k], seen[k, 0], seen[k, 1] = price, now, max(moment, seen[k, 1])
         if trips:
             return i
     return hi

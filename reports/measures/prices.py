@@ -10,7 +10,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.common.bars import LATE_BAR_S, Forming, build_bar, forming_of, price_of, store_forming
+from quorum.agents.common.bars import BAR_POLL_NS, Forming, build_bar, forming_of, price_of, store_forming
 from quorum.agents.common.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.periods import Periods, bar_periods, rows_of
@@ -36,10 +36,12 @@ class FirstCandles(NamedTuple):
 
 
 def price_times(frame: Frame) -> Ints:
-    """Return from when each row counts: once observed, or from its end if it is a bar that comes within a minute."""
+    """Return from when each row counts: once observed, or from its end if it is a bar that a mark would wait for."""
     delay = frame.observed_at - frame.occurred_at
-    is_awaited = (frame.kind == BAR) & (delay > 0) & (delay < LATE_BAR_S * NS_PER_S)
-    return np.where(is_awaited, frame.occurred_at, frame.observed_at) if is_awaited.any() else frame.observed_at
+    if not (is_late := (frame.kind == BAR) & (delay > 0)).any():
+        return frame.observed_at
+    longest_wait = np.minimum(frame.values[:, 5] / 10, NS_PER_MIN - BAR_POLL_NS)  # see `grace_ns`
+    return np.where(is_late & (delay <= longest_wait), frame.occurred_at, frame.observed_at)
 
 
 class PriceSampler:

@@ -16,7 +16,7 @@ BUDGETS = {
     "examples": 1_060,
     "quorum": 930,
     "replay": 8_670,
-    "reports": 9_960,
+    "reports": 9_970,
     "research": 9_190,
     "schemas": 7_200,
     "storage": 5_310,

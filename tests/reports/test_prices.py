@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.frame import Frame
+from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.common.records import PRICE
 from quorum.agents.desk import Desk
 from quorum.reports.measures.prices import PriceSampler
@@ -31,10 +31,13 @@ def path(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
     """Return each instrument's last price per interval, as the agents know it after the last event."""
-    desk, samples = Desk(book), {}
+    desk, samples, latest = Desk(book), {}, [0] * len(frame.instruments)
     for row in range(len(frame)):
         desk.apply_row(frame, row, row)
         k, time = int(frame.instrument[row]), int(frame.observed_at[row])
+        if frame.kind[row] == BAR and 0 < time - frame.occurred_at[row] <= min(frame.values[row, 5] / 10, 59e9):
+            time = max(latest[k], int(frame.occurred_at[row]))  # a mark waits for it
+        latest[k] = time
         samples[frame.instruments[k], (time - 1) // every_ns] = time, float(desk.market.state.rows[k, PRICE])
     return samples
 

@@ -169,7 +169,7 @@ def cancel_overruled(orders: Orders, event: Event) -> list[Event]:
 def on_consensus_reached(orders: Orders, event: ConsensusReached) -> list[Event]:
     """Cancel the entries that a vote vetoes. Manual trades go on."""
     side = vetoed_side(event, orders.book)
-    if side is None or orders.view.is_manual(k := orders.index_of[event.instrument]):
+    if side is None or orders.view.is_left_alone(k := orders.index_of[event.instrument]):
         return []
     return [answer for each in orders.listings[k] for answer in orders.cancel_entries(event, VETOED, each, side)]
 

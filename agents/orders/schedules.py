@@ -72,7 +72,7 @@ def _awaits_vote(orders: Orders, schedule: Schedule, now: int) -> bool:
     """
     may_wait = orders.book.waits_for_votes and bool(schedule.child) and not schedule.terms.request
     is_due = now >= orders.view.voting.questions.due  # a fill precedes its bar, so the price only seems to go stale
-    return may_wait and (is_due or orders.view.vote_due(orders.view.leads[schedule.index], now) > 0)
+    return may_wait and (is_due or orders.view.vote_due(schedule.index, now) > 0)
 
 
 def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[Event]:

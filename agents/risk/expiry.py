@@ -41,7 +41,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
         for name in state.expiring:
             k = risk.index_of[name]
             if name not in before and ((held := view.portfolio.quantity(k)) or _is_entering(risk, k, now)):
-                state.rolls[name] = Roll(held if view.orders.sides[k] == sign(held) else ZERO, view.is_manual(k))
+                state.rolls[name] = Roll(held if view.orders.sides[k] == sign(held) else ZERO, view.is_left_alone(k))
         risk.follow_contracts(now)
     for name in [*state.rolls]:
         _release(risk, name, now)

@@ -98,7 +98,7 @@ def awaits_vote(entry: Entry) -> bool:
     terms, view = entry.terms, entry.view
     if isinstance(terms, Sizing) or terms.request or terms.limit_price or terms.trigger_price:
         return False
-    lead = view.leads[entry.index]
-    if entry.is_roll or view.risk.wait_after(view.instruments[lead], WAITING_FOR_EXITS):
-        return False  # another wait would begin that one anew
-    return view.book.waits_for_votes and view.vote_due(lead, entry.now) > 0
+    if not view.vote_due(entry.index, entry.now) or entry.is_roll:
+        return False
+    lead = view.instruments[view.leads[entry.index]]
+    return not view.risk.wait_after(lead, WAITING_FOR_EXITS)  # another wait would begin that one anew

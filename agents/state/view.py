@@ -229,7 +229,7 @@ class View:
             sources = {each.source for each in self.constraints_on(k) if each.effect != "none"}
             if plan.has_expired or sources & {"operator", "breaker", "refusal"}:
                 planned = without_increase(weights.get(key, 0.0), planned)
-            if not (is_sent or self.is_manual(k)):
+            if not (is_sent or self.is_left_alone(k)):
                 weights[key] = planned
         return weights
 
@@ -290,6 +290,9 @@ class View:
 
     def vote_due(self, index: int, now: int) -> int:
         """Return the deadline of a pending vote, or when the price goes stale if that is sooner; 0 for no wait."""
+        if not self.book.waits_for_votes:
+            return 0
+        index = self.leads[index]
         state, key, settings = self.voting, self.instruments[index], self.book.analysts
         age = min(now % (settings.every_min * NS_PER_MIN), now % self.bar_ns)
         until = now - age + self.bar_grace_ns + settings.deadline_s * NS_PER_S
@@ -401,7 +404,7 @@ class View:
         is_waiting = len(self.listings[lead]) > 1 and seen(lead, SEEN_KIND) == BAR and self.lagging(lead)
         return int(routing_deadline.plain(seen(lead, SEEN_AT))) if is_waiting else 0
 
-    def is_manual(self, index: int) -> bool:
+    def is_left_alone(self, index: int) -> bool:
         """Return whether the strategy leaves an instrument alone: an operator trades it, or another listing does."""
         return self.leads[index] != index or self.instruments[index] in self.strategy.manual
 

@@ -110,7 +110,7 @@ class Strategy(Agent[StrategyState]):
 
         A side that is `wanted` stands in for the rule's.
         """
-        if self.portfolio or self.view.is_manual(k):
+        if self.portfolio or self.view.is_left_alone(k):
             return ANY_SIDE
         settings, rule = self.book.strategy, wanted or self.rule_side(k)
         vote = self.state.votes.get(self.view.instruments[k])

@@ -140,7 +140,7 @@ def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduc
 def _add(strategy: Strategy, cause: Event, current: OpenPosition, move: Add) -> Iterable[Event]:
     """Add to a position, once this bar's vote is in. A veto would come too late to cancel the order."""
     position, target, now = current.position, current.position.target_price, cause.observed_at
-    if strategy.book.waits_for_votes and strategy.view.vote_due(strategy.view.leads[position.index], now):
+    if strategy.view.vote_due(position.index, now):
         position.pauses["add"] = now + BAR_POLL_NS
         return ()
     position.added_at = current.price

@@ -51,7 +51,7 @@ def _position(strategy: Strategy, k: int) -> ManagedPosition | None:
     view, positions = strategy.view, strategy.state.exits.positions
     for each in view.listings[k]:
         position = positions.get(view.instruments[each])
-        if position and (view.is_staying_open(position) or view.is_manual(each)):
+        if position and (view.is_staying_open(position) or view.is_left_alone(each)):
             return position
     return None
 
@@ -239,7 +239,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         _note_reversal(ladder, position)
     if not (ladder.new_levels or any(map(_is_open, ladder.rungs))) or _wait_for_fills(strategy, cause, k):
         return ()
-    side = 0 if strategy.view.is_manual(k) or strategy.state.signals[k].carried else strategy.answers.sides[k]
+    side = 0 if strategy.view.is_left_alone(k) or strategy.state.signals[k].carried else strategy.answers.sides[k]
     if position and position.side == side and (levels := ladder.new_levels):
         ladder.new_levels = None
         if answers := exits.set_levels(strategy, cause, position, levels):

@@ -62,7 +62,7 @@ def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Ev
 def _coming_side(strategy: Strategy, k: int) -> int:
     """Return the side that a book with nothing to close may enter after a halt, a wait, a stop or a roll; else 0."""
     view, plan, key = strategy.view, strategy.state.weights, strategy.view.instruments[k]
-    if view.is_manual(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
+    if view.is_left_alone(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
         return 0
     if strategy.portfolio:
         is_planned = key in plan.goals or key in plan.unchecked or view.portfolio.quantity(k)

@@ -118,7 +118,7 @@ def drop_unwanted(strategy: Strategy, entry: Event) -> Iterable[Event]:
     view = strategy.view
     for k in sorted(view.changed):
         if carried := strategy.state.signals[k].carried:
-            side, is_barred = carried.position.side, view.is_manual(k) or view.kept_flat_by(k, but="roll")
+            side, is_barred = carried.position.side, view.is_left_alone(k) or view.kept_flat_by(k, but="roll")
             if is_barred or side == strategy.state.signals[k].locked or strategy.target(k).nearest(side) != side:
                 _drop(strategy, k)
     return ()

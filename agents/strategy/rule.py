@@ -183,7 +183,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
         return (end(strategy, event, k, orders.closing_reason(event.order), locked=0),)
     if orders.side_closed_by(event.order):
         return (end(strategy, event, k, orders.closing_reason(event.order)),)
-    is_plain_exit = order.role == "exit" and not (view.is_manual(k) or event.key in view.risk.expiry.rolls)
+    is_plain_exit = order.role == "exit" and not (view.is_left_alone(k) or event.key in view.risk.expiry.rolls)
     if is_plain_exit and ((first := ladder.first(side)) is None or ladders.has_lapsed(strategy, first)):
         return (end(strategy, event, k, "its position was closed, and it has no entry left", locked=0),)
     return ()

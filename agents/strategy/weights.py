@@ -256,7 +256,7 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
         return ()
     del state.unchecked[key]
     wanted, unit = ZERO, view.unit(k)
-    if view.is_manual(k) or (stays and unit <= ZERO):  # no weight can be measured at a price below zero
+    if view.is_left_alone(k) or (stays and unit <= ZERO):  # no weight can be measured at a price below zero
         return ()
     if stays:
         wanted = _quantity(view, k, weight, equity, unit)
@@ -296,10 +296,10 @@ def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tu
         k, weight = strategy.index_of[key], state.weights[key] * scale
         side, orders = sign(weight), view.orders.in_flight(k)
         held = view.open_on(k, side)
-        stays_against = view.orders.sides[k] == -side and key not in state.reducing and not view.is_manual(k)
+        stays_against = view.orders.sides[k] == -side and key not in state.reducing and not view.is_left_alone(k)
         if (orders and held) or stays_against:
             continue
-        if UNSIZED < goal <= held or state.has_expired or view.is_manual(k) or not _is_member(view, k):
+        if UNSIZED < goal <= held or state.has_expired or view.is_left_alone(k) or not _is_member(view, k):
             del state.goals[key]
         elif (unit := view.unit(k)) > ZERO and not _is_held_up(strategy, k, side):
             more = subtract(_quantity(view, k, weight, equity(), unit), held)
@@ -411,7 +411,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     state, view, key = strategy.state.weights, strategy.view, event.key
     if not event.quantity and view.portfolio.side_before * state.weights.get(key, 0.0) > 0.0:
         order = view.orders.known(event.order)
-        if order is None or order.role != "exit" or view.is_manual(order.index):
+        if order is None or order.role != "exit" or view.is_left_alone(order.index):
             state.goals.pop(key, None)
             state.unchecked.pop(key, None)
         else:

@@ -95,7 +95,8 @@ def chosen(ids: Mapping[str, Sequence[str]], begins: str, book: str) -> tuple[st
     if len(found) == 1:
         return found[0]
     if not found:
-        raise QuorumError(f"no {' or '.join(ids)} of {book} has the ID {begins!r}; see `quorum control pending {book}`")
+        what = " or ".join(ids)
+        raise QuorumError(f"no {what} that still waits has the ID {begins!r}; see `quorum control pending {book}`")
     kinds = list(dict.fromkeys(kind for kind, _ in found))
     advice = "".join(f", or --kind {kind}" for kind in kinds if len(kinds) > 1)
     raise QuorumError(f"{len(found)} IDs of {book} begin with {begins!r}, so nothing was sent; add more of it{advice}")

@@ -108,7 +108,8 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
     if view.entry_at > now + MAX_CLOCK_SKEW_NS:
         yield Text(f"{name} is ahead of this machine's clock; check this clock and the sequencer's", style="bold red")
     if view.bars_needed:
-        yield Text(f"{name} needs {view.bars_needed:,} more bars before it trades, until about {_time(view.warm_at)}")
+        bars = "1 more bar" if view.bars_needed == 1 else f"{view.bars_needed:,} more bars"
+        yield Text(f"{name} needs {bars} before it trades, until about {_time(view.warm_at)}")
     breakers = breakers_of(view)
     if "rule" in breakers:
         advice = f"apply a corrected file, then `quorum control resume {name}`"

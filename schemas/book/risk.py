@@ -26,6 +26,8 @@ from quorum.schemas.book.settings import (
 Collar = Annotated[float, within(0.01, 5_000)]
 """In basis points."""
 USUAL_PRICE_AGE_S = 300
+ENTRY_S = 4
+"""Time to allow for an entry and its stop. They take about five calls, and an executor makes one at a time."""
 
 
 class Group(Section, frozen=True, kw_only=True):
@@ -108,7 +110,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     at the source. An unfilled entry expires at that age, but not before two bars. A bar that arrives over a minute late
     is too old, unless this exceeds both 300 and two bars by the rest of the delay."""
     max_order_delay_s: Seconds = 10
-    """Maximum time from the decision to sending the entry to the venue, in seconds. A later entry expires unsent."""
+    """Maximum time from the decision to sending the entry to the venue, in seconds. A later entry expires unsent.
+    With `accounts`, the default is at least 4 for each instrument at one venue."""
     confirm_above_notional: Money | None = None
     """Notional above which a person must confirm a trade, in the book's currency."""
     confirm_within_s: Seconds = 300

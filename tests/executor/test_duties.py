@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import Any
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -425,3 +426,29 @@ def test_a_stop_waits_a_while_for_the_cancel_of_an_entry_in_its_way(cancel_s: in
     case.engine.cancel(case.engine.orders[1])
     case.run(12)
     assert (case.differences(), case.stops()) == (differences, [] if differences else [(1, 90)])
+
+
+@pytest.mark.parametrize(("risk", "is_whole"), [({}, True), ({"max_order_delay_s": 10}, False)])
+def test_the_default_delay_lets_a_basket_through_a_slow_venue(risk: dict[str, int], is_whole: bool) -> None:
+    clock, markets = Clock(), [market_of("spot", f"C{n}") for n in range(16)]
+    engine = Engine(markets, {"USDT": D(10_000)}, clock)
+    for market in markets:
+        engine.set_price(market.instrument, D(100))
+    venue, accounts = DirectVenue(engine), {"x": msgspec.to_builtins(replace(ACCOUNT, exchange="binance"))}
+    world, run = World(engine, venue, clock.advance, risk=risk, accounts=accounts), venue.faults.run
+    world.run(1)
+
+    def slowly(call: Any, action: Any) -> Any:
+        clock.advance(0.3)
+        return run(call, action)
+
+    vars(venue.faults)["run"] = slowly
+    for market in markets:
+        world.want("long", market.instrument, max_quantity=D(1), stop_price=90.0)
+    assert world.driver
+    for request in world.orders:
+        world.driver.submit(request)
+    for _ in range(400):
+        world.driver.work()
+        clock.advance(0.01)
+    assert (len(engine.fills) == len(markets)) == is_whole, len(engine.fills)

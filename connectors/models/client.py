@@ -168,6 +168,7 @@ class ModelClient:
             prompt_tokens=sum(call.reply.prompt_tokens for call in calls),
             reply_tokens=sum(call.reply.reply_tokens for call in calls),
             cost_usd=sum((call.cost_usd for call in calls), NOTHING),
+            was_asked=any(not isinstance(call.result, CallError) or call.result.was_asked for call in calls),
         )
 
     def _call(

@@ -116,13 +116,15 @@ class ComprehendVoter:
             except OverBudgetError as error:
                 answer = no_opinion("over_budget", str(error))
             except CallError as error:
-                answer = no_opinion("timeout" if error.outcome == "timeout" else "unavailable", error.detail)
+                answer = no_opinion(
+                    "timeout" if error.outcome == "timeout" else "unavailable", error.detail, was_asked=error.was_asked
+                )
         return replace(answer, parameters_sha256=self._parameters, cost_usd=sum(costs, NOTHING))
 
     def _score(self, request: VerdictRequested, texts: list[str], until: float, costs: list[Decimal]) -> None:
         """Make one call between its two events, and add its cost to `costs`. Raises OverBudgetError or CallError."""
         if until - time.monotonic() < MIN_CALL_S:
-            raise CallError("timeout", "no time is left for a call")
+            raise CallError("timeout", "no time is left for a call", was_asked=False)
         at, price, attempt = self._clock(), cost(texts), len(costs) + 1
         about: dict[str, Any] = {"key": request.book, "book": request.book, "model": self._name}
         about |= {"occurred_at": at, "observed_at": at}

@@ -31,7 +31,7 @@ class Calls(Generic[T]):
         If no time is left or too many calls hang, the call is not started and costs nothing.
         """
         if within_s <= 0:
-            raise CallError("timeout", "no time is left for the call", FREE)
+            raise CallError("timeout", "no time is left for the call", FREE, was_asked=False)
         if len(self._abandoned) >= MAX_ABANDONED:
             raise CallError("unavailable", f"{len(self._abandoned)} calls to it hang", FREE)
         result: Future[T] = Future()

@@ -79,6 +79,8 @@ class CallError(Exception):
     """Whether the reply has reached its limit."""
     is_reworded: bool = False
     """Whether the next request will avoid what the service has objected to."""
+    was_asked: bool = True
+    """False if no time was left to make the call."""
 
     def __post_init__(self) -> None:
         super().__init__(self.detail)

@@ -11,8 +11,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.verdicts import NOTHING, Action, FailReason, VerdictRequested
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
-NO_TURN, LOADING = "its turn did not come", "is still loading"
-"""How the detail of a failure ends if the model was never asked. That says nothing about the model."""
+NO_TURN = "its turn did not come"
 
 
 class Opinion(Record, frozen=True, kw_only=True):
@@ -55,6 +54,8 @@ class Answer(Record, frozen=True, kw_only=True):
     session: str = ""
     replayed_ms: int = 0
     """Latency of the recorded replies that stood in for calls. It is part of the answer's."""
+    was_asked: bool = True
+    """False for a failure before any call, which says nothing about the model or its provider."""
 
 
 class Voter(Protocol):
@@ -79,6 +80,6 @@ def abstention(reason: str) -> Opinion:
     return Opinion(action="HOLD", confidence=0.0, reasoning=reason)
 
 
-def no_opinion(reason: FailReason, detail: str) -> Answer:
+def no_opinion(reason: FailReason, detail: str, *, was_asked: bool = True) -> Answer:
     """Return the answer of a voter that failed."""
-    return Answer(said=Failure(reason=reason, detail=detail[:MAX_NOTE_CHARS]))
+    return Answer(said=Failure(reason=reason, detail=detail[:MAX_NOTE_CHARS]), was_asked=was_asked)

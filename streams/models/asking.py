@@ -17,7 +17,7 @@ from queue import Empty, SimpleQueue
 from typing import Literal, TypeVar
 
 from quorum.connectors.voters import Voter
-from quorum.connectors.voters.protocol import LOADING, NO_TURN
+from quorum.connectors.voters.protocol import NO_TURN
 from quorum.replay.cassette.gateway import answered, failed
 from quorum.replay.cassette.recorded import Verdict, is_answer
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
@@ -191,15 +191,14 @@ class Asking:
             kind = type(error).__name__  # the message may contain a header or an address with a secret
             log.warning("model call failed", extra={"model": request.model, "request": request.id, "error": kind})
             return failed(request, "unavailable", latency_ms(request, self._clock()), kind), False
-        return verdict, _worked(verdict)
+        return verdict, _worked(verdict) if answer.was_asked else None
 
 
 def _worked(verdict: Verdict) -> bool | None:
     """Return whether a verdict shows that its provider works; None if it shows neither."""
     if not isinstance(verdict, VerdictFailed) or is_answer(verdict):
         return True
-    was_asked = not verdict.detail.endswith((NO_TURN, LOADING))
-    return False if was_asked and verdict.reason in {"timeout", "unavailable"} else None
+    return False if verdict.reason in {"timeout", "unavailable"} else None
 
 
 def _is_vote(verdict: Verdict) -> bool | None:

@@ -16,7 +16,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter, computed, offline_voters
-from quorum.connectors.voters.protocol import LOADING, NO_TURN
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
@@ -318,19 +317,19 @@ def test_an_opening_circuit_fails_requests_queued_behind_hanging_calls() -> None
 
 
 @pytest.mark.parametrize(
-    ("reason", "detail", "opens"),
+    ("reason", "was_asked", "opens"),
     [
-        ("over_budget", "", False),
-        ("refused", "", False),
-        ("unavailable", "", True),
-        ("timeout", NO_TURN, False),
-        ("unavailable", f"voter.py {LOADING}", False),
+        ("over_budget", True, False),
+        ("refused", True, False),
+        ("unavailable", True, True),
+        ("timeout", False, False),
+        ("unavailable", False, False),
     ],
 )
-def test_only_provider_faults_open_the_circuit(reason: FailReason, detail: str, opens: bool) -> None:
+def test_only_provider_faults_open_the_circuit(reason: FailReason, was_asked: bool, opens: bool) -> None:
     class Failing:
         def answer(self, question: VerdictRequested, within_s: float) -> Answer:
-            return Answer(said=Failure(reason=reason, detail=detail))
+            return Answer(said=Failure(reason=reason), was_asked=was_asked)
 
     circuit = Circuit("openai")
     scene = Scene(Failing(), circuit=circuit)

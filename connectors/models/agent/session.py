@@ -239,6 +239,7 @@ class Session:
             parameters_sha256=self.means.parameters_sha256,
             session=self.id,
             replayed_ms=self._replayed_ms,
+            was_asked=answer.was_asked or bool(self._calls),
             prompt_tokens=sum((call.reply.prompt_tokens for call in self._calls), answer.prompt_tokens),
             reply_tokens=sum((call.reply.reply_tokens for call in self._calls), answer.reply_tokens),
             cost_usd=sum((call.cost_usd for call in self._calls), answer.cost_usd),

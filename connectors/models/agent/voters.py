@@ -50,7 +50,7 @@ class SteppingVoter(ABC):
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         if self._means.settings.tool_names and any(type(p) is InstructionPart and p.mask for p in request.prompt):
-            return no_opinion("unavailable", "tools cannot be masked")
+            return no_opinion("unavailable", "tools cannot be masked", was_asked=False)
         session = Session(self._means, request, time.monotonic() + within_s - SPARE_S)
         self._open.add(session)
         try:
@@ -89,7 +89,7 @@ class ToolVoter(SteppingVoter):
                 if not calls:
                     break
         except StepError as error:
-            return no_opinion("timeout", str(error))  # the session has any other reason
+            return no_opinion("timeout", str(error), was_asked=False)  # the session has its calls and other reasons
         step = Step(session.id, session.taken.total() + 1, WITH_RESULTS, session.texts)
         return client.vote(session.request, with_results(prompt, session.recorded), session.until, step)
 

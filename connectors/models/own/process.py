@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask import as_shown, scaled_back
-from quorum.connectors.voters.protocol import LOADING, NO_TURN, Answer, Opinion, no_opinion
+from quorum.connectors.voters.protocol import NO_TURN, Answer, Opinion, no_opinion
 from quorum.importpath import safe_variables
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
@@ -60,7 +60,7 @@ class ProcessVoter:
             self.close()
             return untrusted(code)
         if until - time.monotonic() < MIN_CALL_S:
-            return no_opinion("timeout", NO_TURN)
+            return no_opinion("timeout", NO_TURN, was_asked=False)
         try:
             return self._ask(request, until)
         except (EOFError, OSError):
@@ -73,7 +73,7 @@ class ProcessVoter:
         is_first = not child.is_loaded
         if is_first:
             if not child.pipe.poll(until - time.monotonic()):  # not killed, or a slow load would never finish
-                return no_opinion("unavailable", f"{file} {LOADING}")
+                return no_opinion("unavailable", f"{file} is still loading", was_asked=False)
             if fault := child.pipe.recv_bytes():
                 self.close()
                 return no_opinion("unavailable", fault.decode())

@@ -11,11 +11,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.models.comprehend import Comprehend, cost, readable
+from quorum.connectors.models.budget import CappedBudget
+from quorum.connectors.models.comprehend import Comprehend, ComprehendVoter, cost, readable
 from quorum.connectors.models.provider import CallError
 from quorum.replay.cassette.ask import Recording
 from quorum.replay.cassette.find import estimate_of
 from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.cassette import read_cassette
@@ -176,3 +178,9 @@ def test_as_a_voter_it_pays_for_a_text_once_and_stops_at_the_budget(server: Serv
     assert (
         recording.paid() == estimate_of(book, "m", asked[1:4], recording.asked.recorded).likely_usd == Decimal("0.0006")
     )
+
+
+def test_a_voter_without_time_for_a_call_was_not_asked(server: Server) -> None:
+    server.plays([failed(400, "ThrottlingException")])
+    voter = ComprehendVoter("m", "", CappedBudget(BudgetSettings()), lambda _: None, lambda: 0)
+    assert [voter.answer(question(), within_s).was_asked for within_s in (0, PATIENCE_S)] == [False, True]

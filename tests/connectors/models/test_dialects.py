@@ -379,3 +379,12 @@ def test_a_reply_to_a_cut_prompt_is_paid_but_is_no_answer(case: str, server: Ser
     if isinstance(answer.said, Failure):
         assert (answer.said.reason, answer.cost_usd) == ("unavailable", Decimal("0.00305"))
         assert "only 2,050 tokens" in answer.said.detail
+
+
+@pytest.mark.parametrize("least_s", [client.MIN_CALL_S, -PATIENCE_S], ids=["in the queue", "while its start is logged"])
+def test_a_question_that_runs_out_of_time_before_its_call_was_not_asked(
+    least_s: float, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "MIN_CALL_S", least_s)
+    desk = desk_of(server, refuses("No."))
+    assert (desk.ask(0).was_asked, desk.ask(PATIENCE_S).was_asked, len(server.requests)) == (False, True, 1)

@@ -219,7 +219,7 @@ class Answering:
                 self._alerted_circuits.discard(circuit)
             elif circuit not in self._alerted_circuits:
                 self._alerted_circuits.add(circuit)
-                text = f"calls to {circuit.endpoint} are paused: {circuit.reason}"
+                text = f"calls to {circuit.endpoint} are paused: {circuit.reason}; the last: {circuit.last_failure}"
                 for book in sorted(books):
                     if self.is_open(book):
                         self._alerts.put(alert_of(book, f"{book}/{circuit.endpoint}/{now}", now, "warning", text))

@@ -118,8 +118,7 @@ class Asking:
         if request.id in model.running:
             model.running.remove(request.id)
             del self._open[request.id]
-            self._ready.append(verdict)
-            self._update_circuits(model, request, worked=worked, is_vote=_is_vote(verdict))
+            self._conclude(model, request, verdict, worked=worked)
         else:
             model.hanging -= 1
 
@@ -133,19 +132,19 @@ class Asking:
             if request.id in model.running:
                 model.running.remove(request.id)
                 model.hanging += 1
-                self._update_circuits(model, request, worked=False, is_vote=None)
-                self._fail(request, "timeout", "")
+                self._conclude(model, request, failed(request, "timeout", latency_ms(request, now)), worked=False)
             else:
                 self._fail(request, "timeout", NO_TURN)
 
-    def _update_circuits(
-        self, model: _Model, request: VerdictRequested, *, worked: bool | None, is_vote: bool | None
-    ) -> None:
+    def _conclude(self, model: _Model, request: VerdictRequested, verdict: Verdict, *, worked: bool | None) -> None:
+        """Queue the verdict of a call, and report it to the model's circuits."""
+        self._ready.append(verdict)
+        why = verdict.detail or verdict.reason if isinstance(verdict, VerdictFailed) else ""
         if not worked and any(request.observed_at < each.closed_at for each in model.terms.circuits):
             worked = None  # a trial call has used up part of its time
-        for circuit, result in ((model.terms.circuit, worked), (model.terms.answers, is_vote)):
+        for circuit, result in ((model.terms.circuit, worked), (model.terms.answers, _is_vote(verdict))):
             if circuit is not None:
-                circuit.ended(request.id, result, self._clock())
+                circuit.ended(request.id, result, self._clock(), why)
 
     def _fail(self, request: VerdictRequested, reason: Literal["timeout", "unavailable"], detail: str) -> None:
         self._ready.append(failed(request, reason, latency_ms(request, self._clock()), detail))

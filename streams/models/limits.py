@@ -58,6 +58,7 @@ class Circuit:
         self.endpoint = endpoint
         self.reason = ""
         """Why the circuit is open; empty while it is closed."""
+        self.last_failure = ""
         self._results: deque[tuple[int, bool]] = deque()
         self._consecutive_failures = 0
         self._opened_at = 0
@@ -81,8 +82,10 @@ class Circuit:
         if self.state(now) == "half_open":
             self._trial_call = request
 
-    def ended(self, request: str, worked: bool | None, now: int) -> None:  # noqa: FBT001 - three-valued
+    def ended(self, request: str, worked: bool | None, now: int, why: str = "") -> None:  # noqa: FBT001 - three-valued
         """Record a call's result; None if it says nothing about the provider, for example if a cap blocked the call."""
+        if worked is False:
+            self.last_failure = why
         if self._opened_at:
             if request == self._trial_call:
                 self._trial_call = ""

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -18,11 +19,14 @@ from hypothesis import strategies as st
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.streams.models import asking, limits
+from quorum.streams.models.answering import Answering
 from quorum.streams.models.asking import Asking
 from quorum.streams.models.gateway import OffsetTracker
 from quorum.streams.models.limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
@@ -418,3 +422,22 @@ def test_calls_that_a_trial_has_left_too_little_time_do_not_reopen_the_circuit()
         scene.answers(count)
     free.set()
     assert circuit.state(scene.now) == "closed"
+
+
+@pytest.mark.parametrize(("detail", "why"), [("HTTP 504", "HTTP 504"), ("", "timeout")])
+def test_the_alert_of_a_circuit_says_why_its_calls_failed(detail: str, why: str) -> None:
+    asked, events = request(), list[Event]()
+    hosted = msgspec.structs.replace(book(), models={asked.model: ModelSettings(kind="openai", model_id="m")})
+    voter = Mock(answer=lambda *_: Answer(said=Failure(reason="timeout", detail=detail)))
+    gateway = Answering([hosted], events.extend, lambda: asked.observed_at, outside=lambda *_: {asked.model: voter})
+    gateway.accounts[hosted.name].log = Mock()
+    for number in range(FAILURES_IN_A_ROW):
+        gateway.ask(request(0, id=f"r{number}"))
+
+    def alerts() -> list[str]:
+        gateway.step()
+        return [each.text for each in events if isinstance(each, AlertRaised)]
+
+    wait_for(lambda: bool(alerts()))
+    assert alerts() == [f"calls to openai are paused: 5 calls in a row failed; the last: {why}"]
+    gateway.close()

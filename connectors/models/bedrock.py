@@ -12,6 +12,7 @@ from quorum.connectors.keys import AWS, origin_of, require_bound
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.chat import Chat, Function, Message, Offer
+from quorum.connectors.models.dialect import Dialect, Wording
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
@@ -73,7 +74,9 @@ class Converse:
         SecretError if AWS credentials may not be sent to the endpoint.
         """
         self._converse = _client(settings, longest_s).converse
-        self._sampling = {} if settings.temperature is None else {"temperature": settings.temperature}
+        sampling: dict[str, Any] = {} if settings.temperature is None else {"temperature": settings.temperature}
+        choice = {"tool_choice": {"type": "tool" if supports_forced_tool_call(settings.model_id) else "auto"}}
+        self._dialect = Dialect(settings.model_id, Wording(sampling | choice, "maxTokens", has_system_role=False))
         self._settings: dict[str, Any] = {"modelId": settings.model_id}
         if extra := extra_body_of(settings):
             self._settings["additionalModelRequestFields"] = extra
@@ -89,25 +92,28 @@ class Converse:
         form = {name: answer_schema(symbols)[name] for name in _FIELDS}
         tool, model = Offer(Function(TOOL, TOOL_TEXT, form)), self._settings["modelId"]
         chat = Chat(model=model, messages=[Message("system", system), Message("user", user)], tools=[tool])
-        if supports_forced_tool_call(model):
-            chat.tool_choice = tool
-        elif any(name in model for name in _ANY):
-            chat.tool_choice = "required"
-        return self._reply(self._send(chat, within_s, reply_tokens))
+        with self._dialect.attempt() as wording:
+            if wording.fields["tool_choice"]["type"] == "tool":
+                chat.tool_choice = tool
+            elif any(name in model for name in _ANY):
+                chat.tool_choice = "required"
+            return self._reply(self._send(chat, wording, within_s, reply_tokens))
 
     def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
         """Send a conversation once. Raises CallError."""
-        return self._reply(self._send(chat, within_s, reply_tokens), in_chat=True)
+        with self._dialect.attempt() as wording:
+            return self._reply(self._send(chat, wording, within_s, reply_tokens), in_chat=True)
 
-    def _send(self, chat: Chat, within_s: float, reply_tokens: int) -> _Converse:
+    def _send(self, chat: Chat, wording: Wording, within_s: float, reply_tokens: int) -> _Converse:
         request: dict[str, Any] = {"system": [{"text": chat.system}] if chat.system else []}
         request["messages"] = chat.turns(
             lambda text: {"text": text},
             lambda call: {"toolUse": {"toolUseId": call.id, "name": call.function.name, "input": call.function.input}},
             lambda result: {"toolResult": {"toolUseId": result.tool_call_id, "content": [{"text": result.text}]}},
         )
-        own = {"maxTokens": reply_tokens, "stopSequences": chat.stops or None, "temperature": chat.temperature}
-        request["inferenceConfig"] = {name: value for name, value in own.items() if value is not None} | self._sampling
+        temperature = wording.fields.get("temperature", chat.temperature)
+        own = {wording.limit: reply_tokens, "stopSequences": chat.stops or None, "temperature": temperature}
+        request["inferenceConfig"] = {name: value for name, value in own.items() if value is not None}
         if chat.tools:
             tools = (
                 {"name": f.name, "description": f.description or f.name, "inputSchema": {"json": f.schema}}

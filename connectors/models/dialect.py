@@ -7,7 +7,12 @@ lesson sets or removes one field for the rest of the process, so there are few, 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from logging import getLogger
 from typing import Any, NamedTuple
+
+from quorum.connectors.models.provider import CallError
 
 MAX_LESSONS = 8
 """Maximum number of refusals that one question may take to find a wording."""
@@ -24,6 +29,7 @@ _THINKS_ONLY_IN_STREAMS = re.compile(r"enable.thinking.*(false|stream)")
 _SYSTEM_ROLE = re.compile(
     r"\bsystem\b.{0,3}(role|message|prompt)|role.*\bsystem\b|developer instruction|must alternate"
 )
+log = getLogger("quorum.models")
 
 
 class Wording(NamedTuple):
@@ -36,6 +42,28 @@ class Wording(NamedTuple):
     has_system_role: bool = True
     plainer_format: dict[str, Any] | None = None
     """`response_format` for a server that takes a schema, but not the keywords of the one in `fields`."""
+
+
+class Dialect:
+    """The wording of one kind of request to one model, as learned so far."""
+
+    def __init__(self, model_id: str, first: Wording) -> None:
+        self._model_id, self.wording = model_id, first
+
+    @contextmanager
+    def attempt(self) -> Iterator[Wording]:
+        """Yield the wording for a call, and learn from the CallError that it raises."""
+        sent = self.wording
+        try:
+            yield sent
+        except CallError as error:
+            better = reworded(sent, error.complaint)
+            error.is_reworded = better is not None
+            if better is not None and self.wording is sent:  # otherwise another call has learned it first
+                self.wording = better
+                for name in DISPENSABLE.keys() & sent.fields.keys() - better.fields.keys():
+                    log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
+            raise
 
 
 def reworded(sent: Wording, complaint: str) -> Wording | None:

@@ -13,14 +13,13 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from importlib import import_module
-from logging import getLogger
 from types import ModuleType
 from typing import Any, ClassVar
 
 import msgspec
 
 from quorum.connectors.models.chat import Chat
-from quorum.connectors.models.dialect import DISPENSABLE, Wording, reworded
+from quorum.connectors.models.dialect import DISPENSABLE, Dialect, Wording
 from quorum.connectors.models.keys import Address, address_of
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import MAX_BODY_BYTES, CallError, Reply, corrected, extra_body_of
@@ -40,7 +39,6 @@ _LATE = {"APITimeoutError", "TimeoutException"}
 _PLAIN_HEADER = re.compile(
     r"host|accept|accept-encoding|connection|user-agent|content-type|content-length|anthropic-version|x-stainless-.*"
 )
-log = getLogger("quorum.models")
 
 
 class _Envelope(msgspec.Struct, frozen=True):
@@ -61,9 +59,10 @@ class HttpProvider(ABC):
         weakref.finalize(self, http_client.close)  # it keeps connections open
         options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": http_client}
         self._send = self._endpoint(address, options).with_streaming_response.create
-        self._wording = self._first_wording(settings, address)
-        chosen = {name: value for name, value in self._wording.fields.items() if name in DISPENSABLE}
-        self._chat_wording = Wording(chosen, self._wording.limit, has_system_role=False)
+        first = self._first_wording(settings, address)
+        chosen = {name: value for name, value in first.fields.items() if name in DISPENSABLE}
+        self._votes = Dialect(self._model_id, first)
+        self._chats = Dialect(self._model_id, Wording(chosen, first.limit, has_system_role=False))
 
     @abstractmethod
     def _endpoint(self, address: Address, options: dict[str, Any]) -> Any:  # noqa: ANN401 - the SDK's own kind
@@ -87,33 +86,21 @@ class HttpProvider(ABC):
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError."""
-        sent = self._wording
         try:
-            return self._reply(
-                self._exchange(self._request(corrected(rendered, correction), sent, reply_tokens), within_s)
-            )
+            with self._votes.attempt() as wording:
+                request = self._request(corrected(rendered, correction), wording, reply_tokens)
+                return self._reply(self._exchange(request, within_s))
         except UNREADABLE:
             raise unreadable() from None
-        except CallError as error:
-            better = reworded(sent, error.complaint)
-            error.is_reworded = better is not None
-            if better is not None and self._wording is sent:  # otherwise another call has learned it first
-                self._wording = better
-                for name in DISPENSABLE.keys() & sent.fields.keys() - better.fields.keys():
-                    log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
-            raise
 
     def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
         """Send a conversation once. Only the book's settings and the name of the limit follow the server's dialect."""
-        sent = self._chat_wording
         try:
-            return self._reply(self._exchange(self._chat_request(chat, sent, reply_tokens), within_s), in_chat=True)
+            with self._chats.attempt() as wording:
+                request = self._chat_request(chat, wording, reply_tokens)
+                return self._reply(self._exchange(request, within_s), in_chat=True)
         except UNREADABLE:
             raise unreadable() from None
-        except CallError as error:
-            if better := reworded(sent, error.complaint):
-                self._chat_wording, error.is_reworded = better, True
-            raise
 
     def _exchange(self, request: dict[str, Any], within_s: float) -> bytes:
         """Send a request and return the body of a response that is no error. Raises CallError without the key."""
@@ -148,7 +135,7 @@ class HttpProvider(ABC):
 
     def body(self, rendered: Rendered, reply_tokens: int) -> dict[str, Any]:
         """Return the JSON that a call would send."""
-        request = self._request(rendered, self._wording, reply_tokens)
+        request = self._request(rendered, self._votes.wording, reply_tokens)
         extra = request.pop("extra_body")
         return {"model": self._model_id, **request, **extra}
 

@@ -388,3 +388,11 @@ def test_a_question_that_runs_out_of_time_before_its_call_was_not_asked(
     monkeypatch.setattr(client, "MIN_CALL_S", least_s)
     desk = desk_of(server, refuses("No."))
     assert (desk.ask(0).was_asked, desk.ask(PATIENCE_S).was_asked, len(server.requests)) == (False, True, 1)
+
+
+def test_bedrock_s_dialect_is_learned_too(server: Server) -> None:
+    complaints = "`temperature` may only be set to 1", "Thinking may not be enabled when tool_choice forces tool use."
+    server.plays([*(made({"message": each}, 400) for each in complaints), BEDROCK.votes(GOOD)])
+    assert votes(Desk(settings_of(BEDROCK, server, temperature=0)))
+    changed = changes(server)
+    assert (list(changed["inferenceConfig"]), changed["toolConfig"]["toolChoice"]) == (["maxTokens"], {"auto": {}})

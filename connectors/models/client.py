@@ -103,6 +103,8 @@ class _Room:
         elif error.is_cut_off and 0 < error.reply.reply_tokens < self._first < limit:
             self.tokens, error.may_retry = self._first, False
             error.outcome, error.detail = "unavailable", "the server cut the reply off early; give it a larger context"
+        elif "greater than `thinking.budget_tokens`" in error.complaint:  # Claude's least budget is our first limit
+            self.tokens, error.is_reworded = self._most, limit < self._most
         elif limit > self._first and "token" in error.complaint and not error.is_reworded:
             self.tokens, error.is_reworded = min(self.tokens, limit // 2), True
 

@@ -396,3 +396,12 @@ def test_bedrock_s_dialect_is_learned_too(server: Server) -> None:
     assert votes(Desk(settings_of(BEDROCK, server, temperature=0)))
     changed = changes(server)
     assert (list(changed["inferenceConfig"]), changed["toolConfig"]["toolChoice"]) == (["maxTokens"], {"auto": {}})
+
+
+@pytest.mark.parametrize(("limit", "sent"), [(None, [1024, 16_384]), (1024, [1024])])
+def test_the_automatic_limit_makes_room_for_a_thinking_budget(
+    limit: int | None, sent: list[int], server: Server
+) -> None:
+    server.plays([refuses("`max_tokens` must be greater than `thinking.budget_tokens`."), ANTHROPIC.votes(GOOD)])
+    assert votes(Desk(settings_of(ANTHROPIC, server, max_reply_tokens=limit))) == (limit is None)
+    assert limits(server) == sent

@@ -61,8 +61,9 @@ class Dialect:
             error.is_reworded = better is not None
             if better is not None and self.wording is sent:  # otherwise another call has learned it first
                 self.wording = better
-                for name in DISPENSABLE.keys() & sent.fields.keys() - better.fields.keys():
-                    log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
+                for name in DISPENSABLE:
+                    if sent.fields.get(name) != better.fields.get(name):
+                        log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
             raise
 
 
@@ -88,6 +89,8 @@ def reworded(sent: Wording, complaint: str) -> Wording | None:
 
 def _with_other_settings(fields: dict[str, Any], complaint: str) -> dict[str, Any]:
     """Return the fields without a setting that the server refuses, or with one that it demands."""
+    if "set reasoning_effort to 'none'" in complaint:  # GPT-5.6 thinks by default, but then calls no functions
+        return fields | {"reasoning_effort": "none"}
     for name, mention in DISPENSABLE.items():
         if name in fields and re.search(rf"\b({mention})\b", complaint):
             return _without(fields, name)

@@ -62,7 +62,8 @@ class HttpProvider(ABC):
         first = self._first_wording(settings, address)
         chosen = {name: value for name, value in first.fields.items() if name in DISPENSABLE}
         self._votes = Dialect(self._model_id, first)
-        self._chats = Dialect(self._model_id, Wording(chosen, first.limit, has_system_role=False))
+        plain = Wording(chosen, first.limit, has_system_role=False)
+        self._chats = {has_tools: Dialect(self._model_id, plain) for has_tools in (False, True)}
 
     @abstractmethod
     def _endpoint(self, address: Address, options: dict[str, Any]) -> Any:  # noqa: ANN401 - the SDK's own kind
@@ -94,9 +95,9 @@ class HttpProvider(ABC):
             raise unreadable() from None
 
     def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
-        """Send a conversation once. Only the book's settings and the name of the limit follow the server's dialect."""
+        """Send a conversation once. Raises CallError."""
         try:
-            with self._chats.attempt() as wording:
+            with self._chats[bool(chat.tools)].attempt() as wording:
                 request = self._chat_request(chat, wording, reply_tokens)
                 return self._reply(self._exchange(request, within_s), in_chat=True)
         except UNREADABLE:

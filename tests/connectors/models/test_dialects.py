@@ -12,7 +12,7 @@ import pytest
 
 from quorum.connectors.models import client, provider_of
 from quorum.connectors.models.answers import FORM, grammar_schema, strict_schema
-from quorum.connectors.models.chat import Chat, Message
+from quorum.connectors.models.chat import Chat, Function, Message, Offer
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import CallError, parameters_sha256, quotable
 from quorum.connectors.voters.protocol import Failure, Opinion
@@ -405,3 +405,17 @@ def test_the_automatic_limit_makes_room_for_a_thinking_budget(
     server.plays([refuses("`max_tokens` must be greater than `thinking.budget_tokens`."), ANTHROPIC.votes(GOOD)])
     assert votes(Desk(settings_of(ANTHROPIC, server, max_reply_tokens=limit))) == (limit is None)
     assert limits(server) == sent
+
+
+@pytest.mark.parametrize("effort", [None, "high"])
+def test_thinking_is_turned_off_only_where_functions_demand_it(
+    effort: str | None, server: Server, caplog: pytest.LogCaptureFixture
+) -> None:
+    refusal = refuses("To use function tools, use /v1/responses or set reasoning_effort to 'none'.")
+    desk, tools = desk_of(server, refusal, VOTES, reasoning_effort=effort), [Offer(Function("news"))]
+    for offered in (tools, tools, None):
+        chat = Chat(model="m", messages=[Message("user", "Well?")], tools=offered)
+        desk.model_client.chat(question(), chat, client.Step(), 1, time.monotonic() + PATIENCE_S)
+    assert votes(desk)
+    assert [each.body.get("reasoning_effort") for each in server.requests] == [effort, "none", effort, effort]
+    assert "refuses its setting reasoning_effort" in caplog.text

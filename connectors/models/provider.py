@@ -116,6 +116,7 @@ def supports_forced_tool_call(model_id: str) -> bool:
 REFUSALS = frozenset({"refusal", "content_filter", "content_filtered", "guardrail_intervened", "SAFETY", "sensitive"})
 """Stop reasons that mean a refusal, in the services' own terms."""
 CUTS = frozenset({"max_tokens", "length", "model_length", "model_context_window_exceeded"})
+TOO_LONG = "The reply was cut off at max_reply_tokens: think less, and be shorter."
 
 
 def reply_of(
@@ -155,7 +156,7 @@ def reply_of(
     if stop == "pause_turn" or (tokens == (0, 0) and "{" not in text):
         raise failed("unavailable", "the service replied before the model had answered")
     if stop in CUTS:
-        detail = "The reply was cut off at max_reply_tokens: think less, and be shorter."
+        detail = TOO_LONG
     elif not calls and not text.strip():
         detail = f"You answered nothing: fill in the form `{TOOL}`, once."
     elif [name for name, _ in calls] not in ([], [TOOL]):

@@ -11,14 +11,16 @@ import time
 from collections.abc import Iterator, Mapping
 from http import HTTPStatus as Status
 
-from quorum.connectors.models.provider import FREE, LOST, CallError, Outcome, as_dict, error_code_of, quotable
+from quorum.connectors.models.provider import FREE, LOST, TOO_LONG, CallError, Outcome, as_dict, error_code_of, quotable
 from quorum.connectors.retries import retry_delay_s
 
 _COMPLAINING = (400, 422, 500)
 """Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
 _COMPLAINT_CHARS = 2_000
-_BAD_OUTPUT = "json_validate_failed"
-"""Groq's code for a reply that does not fit the schema, sent as a bad request."""
+_BAD_OUTPUT = ("json_validate_failed", "tool_use_failed")
+"""Groq's codes for a reply that does not fit its schema, sent as a bad request."""
+_CUT_OFF = "max_tokens or model output limit was reached"
+"""OpenAI's words for some replies that were cut off, also sent as a bad request."""
 _RATE_LIMIT = re.compile(r"rate.?limit|too many requests|resource.exhausted", re.IGNORECASE)
 _MESSAGE_FIELDS = ("message", "detail", "loc", "msg", "param", "metadata", "raw")
 _MAX_DEPTH = 6
@@ -69,9 +71,10 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
     """
     error = _unwrapped(body)
     fields, message = as_dict(error), " ".join(_messages(error))
-    if fields.get("code") == _BAD_OUTPUT:  # the model has run, so the call is not free
-        is_cut_off = str(fields.get("failed_generation")).startswith("max completion tokens")
-        return CallError("unparsable", "The reply does not fit the form.", may_retry=True, is_cut_off=is_cut_off)
+    if _CUT_OFF in message or str(fields.get("failed_generation")).startswith("max completion tokens"):
+        return CallError("unparsable", TOO_LONG, may_retry=True, is_cut_off=True)
+    if fields.get("code") in _BAD_OUTPUT:  # the model has run, so the call is not free
+        return CallError("unparsable", "The reply does not fit the form.", may_retry=True)
     if status < Status.MULTIPLE_CHOICES:
         named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
         implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502

@@ -419,3 +419,13 @@ def test_thinking_is_turned_off_only_where_functions_demand_it(
     assert votes(desk)
     assert [each.body.get("reasoning_effort") for each in server.requests] == [effort, "none", effort, effort]
     assert "refuses its setting reasoning_effort" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("error", "limit"),
+    [({"message": "The max_tokens or model output limit was reached."}, 16_384), ({"code": "tool_use_failed"}, 1024)],
+)
+def test_a_bad_reply_sent_as_a_bad_request_is_paid_and_retried(error: object, limit: int, server: Server) -> None:
+    desk = desk_of(server, made({"error": error}, 400), VOTES, max_reply_tokens=None)
+    assert votes(desk)
+    assert (limits(server), desk.ends[0].cost_usd) == ([1024, limit], desk.starts[0].worst_cost_usd)

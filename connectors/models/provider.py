@@ -145,13 +145,14 @@ def reply_of(
         reply_tokens=tokens[1] or (UNKNOWN if text else 0),
         cached=Cached(*(max(count, 0) for count in cached)),
     )
+    refused = refused or stop.partition(":")[0] in REFUSALS  # Gemini adds its reason after a colon
     if in_chat:
         usual = "length" if stop in CUTS else "tool_calls" if calls else "stop"
-        ending = "content_filter" if refused or stop in REFUSALS else usual
+        ending = "content_filter" if refused else usual
         turn = Turn("\n".join(said), tuple(Invocation(*each) for each in calls), ending)
         return replace(reply, text=json.encode(turn).decode())
     failed = partial(CallError, reply=reply, is_cut_off=stop in CUTS)
-    if refused or stop in REFUSALS:
+    if refused:
         raise failed("refused", f"the model or its provider declines to answer{f' ({stop})' if stop else ''}")
     if stop == "pause_turn" or (tokens == (0, 0) and "{" not in text):
         raise failed("unavailable", "the service replied before the model had answered")

@@ -26,7 +26,9 @@ _MESSAGE_FIELDS = ("message", "detail", "loc", "msg", "param", "metadata", "raw"
 _MAX_DEPTH = 6
 _NO_CREDIT = "insufficient_quota"
 """OpenAI's code for an account without credit, sent as a rate limit."""
-_FILTERED = ("content_filter", "content_policy_violation")
+_FILTERED = ("content_filter", "content_policy_violation", "data_inspection_failed")
+_FILTERED_TEXT = "Content Exists Risk"
+"""DeepSeek's filter has no code of its own."""
 _QUOTED = (400, 404, 413, 422)
 """Statuses whose messages help to correct a book. The message about a rejected key may quote the key."""
 _STATUSES: dict[int, tuple[Outcome, bool, str]] = {
@@ -51,7 +53,8 @@ def refusal(
     error_code, is_broken = error_code_of(code, secret), status >= Status.INTERNAL_SERVER_ERROR
     otherwise = "the provider fails" if is_broken else "the provider does not take the request"
     outcome, may_have_run, what = _STATUSES.get(status, ("unavailable", False, otherwise))
-    outcome = "refused" if outcome == "unavailable" and error_code in _FILTERED else outcome
+    is_filtered = error_code in _FILTERED or _FILTERED_TEXT in str(message)
+    outcome = "refused" if outcome == "unavailable" and is_filtered else outcome
     quote = quotable(message, secret) if status in _QUOTED else ""
     is_about_request = status in _COMPLAINING and outcome != "refused"
     return CallError(

@@ -429,3 +429,19 @@ def test_a_bad_reply_sent_as_a_bad_request_is_paid_and_retried(error: object, li
     desk = desk_of(server, made({"error": error}, 400), VOTES, max_reply_tokens=None)
     assert votes(desk)
     assert (limits(server), desk.ends[0].cost_usd) == ([1024, limit], desk.starts[0].worst_cost_usd)
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [
+        says(GOOD, "content_filter: RECITATION"),
+        says(None, "content_filter: PROHIBITED_CONTENT"),
+        refuses("Content Exists Risk"),
+        made({"error": {"code": "data_inspection_failed"}}, 400),
+    ],
+    ids=["Gemini's reply", "Gemini's prompt", "DeepSeek", "Qwen"],
+)
+def test_a_content_filter_is_a_refusal(reply: Response, server: Server) -> None:
+    said = desk_of(server, reply).ask(PATIENCE_S).said
+    assert isinstance(said, Failure)
+    assert (said.reason, len(server.requests)) == ("refused", 1)

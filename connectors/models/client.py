@@ -131,6 +131,8 @@ class ModelClient:
         self.parameters = parameters_sha256(settings)
         self._calls: Calls[Reply] = Calls()
         self._room = _Room(settings)
+        self._surcharge_usd = NOTHING
+        """Most that one call was charged above its price. Later calls reserve it too."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         """Answer within `within_s` seconds. Raises only errors from `emit` or the budget, if they cannot persist an
@@ -235,7 +237,8 @@ class ModelClient:
             prompt_sha256=request.prompt_sha256,
             parameters_sha256=self.parameters,
             sent_sha256=sent_sha256(sent),
-            worst_cost_usd=worst_cost(price, sent_bytes(sent), max(limit, self._room.most_billed)),
+            worst_cost_usd=worst_cost(price, sent_bytes(sent), max(limit, self._room.most_billed))
+            + self._surcharge_usd,
         )
 
     def from_batch(
@@ -251,6 +254,8 @@ class ModelClient:
         prompt, said = reply.prompt_tokens, reply.reply_tokens
         cost = worst if min(prompt, said) < 0 else price.cost(prompt, said, reply.cached) if prompt + said else NOTHING
         self._room.most_billed = max(self._room.most_billed, said)
+        if reply.charged_usd > cost:
+            cost, self._surcharge_usd = reply.charged_usd, max(self._surcharge_usd, reply.charged_usd - cost)
         return Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
 
     def _send(self, send: Callable[[float], Reply], sent: str, within_s: float) -> Reply | CallError:

@@ -7,6 +7,7 @@ reason.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from decimal import Decimal
 from http import HTTPStatus
 from itertools import takewhile
 from typing import Any
@@ -25,6 +26,9 @@ from quorum.connectors.models.refusals import refusal_in, unanswered, unreadable
 from quorum.schemas.book.book import ModelSettings
 
 _PATH = "/v1/chat/completions"
+ROUTER = "https://openrouter.ai/"
+"""Its price depends on the seller that it picks for a call. Other gateways' `cost` may be in any currency."""
+_MAX_CHARGE_USD = 1_000
 _BROKEN_OFF = frozenset({"error", "abort", "network_error", "insufficient_system_resource"})
 """Finish reasons that mean that the service failed, not the model."""
 
@@ -97,6 +101,7 @@ class ChatCompletions(HttpProvider):
         query = {"api-version": address.api_version} if address.api_version else None
         headers = {"api-key": address.secret} if address.api_version and address.secret else None
         self._client = self._sdk.OpenAI(**options, default_query=query, default_headers=headers)
+        self._is_router = address.url.startswith(ROUTER)
         return self._client.chat.completions
 
     def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
@@ -129,19 +134,28 @@ class ChatCompletions(HttpProvider):
         if not completion.choices:
             raise unreadable()
         first, tokens = completion.choices[0], _tokens(as_dict(completion.usage))
+        charged = _charged(as_dict(completion.usage) if self._is_router else {})
         calls = first.message.calls if in_chat else []
         never_ran = not (calls or first.message.text or first.message.refusal or any(tokens))
         if first.error or first.finish_reason in _BROKEN_OFF or (never_ran and first.finish_reason in (None, "stop")):
             error, billed = (
                 refusal_in(first.error, 200, secret=self._secret),
-                Reply(prompt_tokens=tokens[0], reply_tokens=tokens[1]),
+                Reply(prompt_tokens=tokens[0], reply_tokens=tokens[1], charged_usd=charged),
             )
             raise CallError(error.outcome, error.detail, billed, may_retry=error.may_retry)
         texts = (choice.message.refusal or choice.message.text for choice in completion.choices)
         details, refused = as_dict(completion.usage).get("prompt_tokens_details"), bool(first.message.refusal)
         cached = tokens_of(details, "cached_tokens"), tokens_of(details, "cache_write_tokens")
         return reply_of(
-            texts, calls, first.finish_reason, completion.model, tokens, refused=refused, cached=cached, in_chat=in_chat
+            texts,
+            calls,
+            first.finish_reason,
+            completion.model,
+            tokens,
+            refused=refused,
+            cached=cached,
+            charged_usd=charged,
+            in_chat=in_chat,
         )
 
     def submit(self, name: str, bodies: Mapping[str, object]) -> str:
@@ -182,6 +196,13 @@ class ChatCompletions(HttpProvider):
 
 def _format_of(schema: dict[str, Any]) -> dict[str, Any]:
     return {"type": "json_schema", "json_schema": {"name": TOOL, "strict": True, "schema": schema}}
+
+
+def _charged(usage: dict[str, Any]) -> Decimal:
+    """Return what OpenRouter reports for a call, in USD. With the user's own key at a seller, `cost` is only a fee."""
+    upstream = as_dict(usage.get("cost_details")).get("upstream_inference_cost") if usage.get("is_byok") else 0
+    usd = sum(x for x in (usage.get("cost"), upstream) if isinstance(x, int | float) and 0 < x < _MAX_CHARGE_USD)
+    return Decimal(str(round(usd, 12)))
 
 
 def _tokens(usage: dict[str, Any]) -> tuple[int, int]:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from decimal import Decimal
 from functools import partial
 from hashlib import sha256
 from typing import Any, Literal, Protocol
@@ -25,6 +26,7 @@ from quorum.schemas.base import Record
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.voters import reserved_fields
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.verdicts import NOTHING
 from quorum.schemas.fields import as_name
 
 UNKNOWN = -1
@@ -57,6 +59,8 @@ class Reply(Record, frozen=True, kw_only=True):
     prompt_tokens: int = UNKNOWN
     reply_tokens: int = UNKNOWN
     cached: Cached = UNCACHED
+    charged_usd: Decimal = NOTHING
+    """What the service says that the call has cost, if it does."""
 
 
 FREE, LOST = Reply(prompt_tokens=0, reply_tokens=0), Reply()
@@ -128,6 +132,7 @@ def reply_of(
     *,
     refused: bool = False,
     cached: Iterable[int] = (),
+    charged_usd: Decimal = NOTHING,
     in_chat: bool = False,
 ) -> Reply:
     """Return the reply if the model called our tool exactly once, or wrote a text. Raises CallError otherwise.
@@ -144,6 +149,7 @@ def reply_of(
         prompt_tokens=tokens[0] or UNKNOWN,  # no prompt is free: a gateway has lost the usage
         reply_tokens=tokens[1] or (UNKNOWN if text else 0),
         cached=Cached(*(max(count, 0) for count in cached)),
+        charged_usd=charged_usd,
     )
     refused = refused or stop.partition(":")[0] in REFUSALS  # Gemini adds its reason after a colon
     if in_chat:

@@ -445,3 +445,21 @@ def test_a_content_filter_is_a_refusal(reply: Response, server: Server) -> None:
     said = desk_of(server, reply).ask(PATIENCE_S).said
     assert isinstance(said, Failure)
     assert (said.reason, len(server.requests)) == ("refused", 1)
+
+
+@pytest.mark.parametrize(
+    ("usage", "usd"),
+    [
+        ({"cost": 0.2, "cost_details": {"upstream_inference_cost": 0.2}}, Decimal("0.2")),
+        ({"cost": 0.01, "is_byok": True, "cost_details": {"upstream_inference_cost": 0.2}}, Decimal("0.21")),
+        *(({"cost": cost}, USED_USD) for cost in (0, 1e300, "much")),
+    ],
+)
+def test_a_router_s_higher_charge_is_booked_and_then_reserved(
+    usage: dict[str, Any], usd: Decimal, server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert desk_of(server, says(GOOD, **usage)).ask(PATIENCE_S).cost_usd == USED_USD
+    monkeypatch.setattr("quorum.connectors.models.openai.ROUTER", server.url, raising=False)
+    desk = desk_of(server, says(GOOD, **usage))
+    assert desk.model_client.answer(question(), PATIENCE_S).cost_usd == usd
+    assert desk.ask(PATIENCE_S).cost_usd <= desk.starts[0].worst_cost_usd

@@ -21,12 +21,12 @@ from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.venue import (
     TRAITS,
     Candle,
-    Traits,
     asked_wait_s,
     candles_per_page,
     check_responses,
     paged_candles,
     rates_between,
+    traits_of,
     why_no_rates,
 )
 from quorum.connectors.importers.report import printable
@@ -61,7 +61,7 @@ class Venue:
     def __init__(self, exchange: Any, symbol: str) -> None:  # noqa: ANN401 - see `connect`
         """`exchange` comes from `connect`. Sends no request yet."""
         self.name: str = exchange.id
-        self.symbol, self._exchange, self._history = symbol, exchange, TRAITS.get(self.name, Traits()).history
+        self.symbol, self._exchange, self._history = symbol, exchange, traits_of(exchange).history
         self._calls = asyncio.Semaphore(CALLS)
         self._not_before = 0.0
         """Earliest monotonic time of the next request. One rate limit delays all requests."""
@@ -103,7 +103,7 @@ class Venue:
     async def funding(self, since: int, until: int) -> list[tuple[int, float | None]]:
         """Return the times and rates of funding in [since, until), in ms."""
         fetch = partial(self._request, self._exchange.fetch_funding_rate_history, self.symbol)
-        return await rates_between(self.name, fetch, since, until)
+        return await rates_between(traits_of(self._exchange), fetch, since, until)
 
     @property
     def page(self) -> int:

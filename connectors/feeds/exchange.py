@@ -21,7 +21,6 @@ from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.trade_feed import Bars, JoinedBars, TradeFeed, last_close
 from quorum.connectors.feeds.venue import (
-    TRAITS,
     Traits,
     as_feed_error,
     asked_wait_s,
@@ -48,8 +47,6 @@ SAMPLE_CHECKS = 10
 """Number of times in `quote_every_s` that held quotes are looked at."""
 HOURS_PER_OPEN_HOUR, LONGEST_CLOSE_NS = 6, 5 * NS_PER_DAY
 """How much further back the history of a stock begins. It trades for 32.5 of a week's 168 hours."""
-ZONED = ("6h", "12h", "1d")
-"""Candles that OKX and others begin by Hong Kong's clock. ccxt asks for those of UTC only by REST."""
 Job = Coroutine[Any, Any, None]
 _PREPARED: dict[bytes, dict[str, Any]] = {}
 """Markets that `prepare` has loaded, by the feed's settings, until such a feed runs."""
@@ -66,13 +63,12 @@ class Exchange:
         if unknown:
             raise FeedError(f"feed {name}: `keys` names {unknown[0]}, which is not in `symbols`")
         self._interval_ns = interval_ns_of(settings.interval)
-        self._traits = TRAITS.get(settings.exchange, Traits())
         self._markets: dict[str, Any] | None = None
         self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.publish]
         venue = make_venue(settings)
-        self._joins = (
-            "bars" in settings.publish and bool(venue.timeframes) and settings.interval not in venue.timeframes
-        )
+        self._traits = traits_of(venue)
+        is_lacking = settings.interval in self._traits.zoned or settings.interval not in (venue.timeframes or ())
+        self._joins = "bars" in settings.publish and bool(venue.timeframes) and is_lacking
         if self._joins and not timeframe_within(venue, settings.symbols[0], self._interval_ns // NS_PER_S)[0]:
             raise FeedError(f"feed {name}: no candles of {settings.exchange} add up to {settings.interval}; use trades")
 
@@ -176,7 +172,7 @@ class Exchange:
         interval = self._settings.interval
         if self._settings.transport == "rest" or self._joins or not venue.has.get("watchOHLCV"):
             return [bars.poll()]
-        if interval in ZONED and venue.id not in TRAITS:  # the stream is only a sign of life
+        if interval in self._traits.zoned_streams:  # the stream is only a sign of life
             return [bars.poll(), _watch_forever(venue.watch_ohlcv, symbol, interval)]
         return [bars.watch()]
 
@@ -205,9 +201,9 @@ async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns:
     """
     if problem := why_no_rates(venue, symbol):
         raise FeedError(problem)
-    fetch = partial(venue.fetch_funding_rate_history, symbol)
+    fetch, traits = partial(venue.fetch_funding_rate_history, symbol), traits_of(venue)
     while True:
-        for at, rate in await rates_between(venue.id, fetch, after_ns // NS_PER_MS + 1, sink.now() // NS_PER_MS):
+        for at, rate in await rates_between(traits, fetch, after_ns // NS_PER_MS + 1, sink.now() // NS_PER_MS):
             after_ns = at * NS_PER_MS
             if rate is None:
                 sink.refuse(f"{key}: a funding rate cannot be read")
@@ -268,7 +264,7 @@ class Quotes:
     def _needs_book(self, venue: Any) -> bool:  # noqa: ANN401
         """Return whether to sample the order book: many tickers lack the sizes, without which no paper order fills."""
         return self._depth > 1 or (
-            bool(self._every_s) and venue.id not in TRAITS and venue.has.get("fetchOrderBook") is not False
+            bool(self._every_s) and not self._traits.ticker_sizes and venue.has.get("fetchOrderBook") is not False
         )
 
     def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401

@@ -31,8 +31,6 @@ TRADE_BUFFER_SIZE = 10_000
 """Number of trades that ccxt buffers while a gap is repaired."""
 RATES_PER_PAGE = 100
 """Funding rates per request; OKX returns no more."""
-RATES_END = {"bybit": "endTime", **dict.fromkeys(("okx", "myokx", "okxus"), "after")}
-"""Parameter for the end of a span, at the exchanges that return its newest rates instead of its oldest."""
 RATES_SPAN_MS = (RATES_PER_PAGE - 1) * 3_600_000
 """A span that fits a page even while funding is hourly."""
 CANDLES_PER_PAGE = 300
@@ -71,9 +69,18 @@ class Traits(Struct, frozen=True):
     """Whether only its order book shows a quote with sizes by REST without a key."""
     trade_type: str = ""
     """Field of a streamed trade that tells whether it was made in the order book."""
+    ticker_sizes: bool = False
+    """Whether its tickers are known to have the sizes of bid and ask."""
+    rates_end: str = ""
+    """Parameter for the end of a span, if it returns the span's newest funding rates instead of the oldest."""
+    zoned: tuple[str, ...] = ()
+    """Candles that begin by another clock than UTC, so they are joined from shorter ones."""
+    zoned_streams: tuple[str, ...] = ("6h", "12h", "1d")
+    """Candles that may do so by WebSocket, as at OKX: ccxt asks for those of UTC only by REST."""
 
 
-_BINANCE: dict[str, Any] = {"consecutive": True, "quote_number": "u", "quote_ms": "T", "history": "by_number"}
+_TESTED: dict[str, Any] = {"ticker_sizes": True, "zoned_streams": ()}
+_BINANCE: dict[str, Any] = _TESTED | {"consecutive": True, "quote_number": "u", "quote_ms": "T", "history": "by_number"}
 _SPOT = Traits(**_BINANCE, by_number="publicGetHistoricalTrades", recent="publicGetTrades")
 TRAITS: dict[str, Traits] = {
     "binance": _SPOT,
@@ -81,15 +88,18 @@ TRAITS: dict[str, Traits] = {
     "binanceusdm": Traits(
         **_BINANCE, by_number="fapiPublicGetHistoricalTrades", recent="fapiPublicGetTrades", page=500, trade_type="X"
     ),
-    "binancecoinm": Traits(history="by_number", trade_type="X"),
-    "coinbase": Traits(consecutive=True, newest_first=True, polls_book=True),
-    "kraken": Traits(consecutive=True, history="by_cursor"),
+    "binancecoinm": Traits(**_TESTED, history="by_number", trade_type="X"),
+    "coinbase": Traits(**_TESTED, consecutive=True, newest_first=True, polls_book=True),
+    "kraken": Traits(**_TESTED, consecutive=True, history="by_cursor"),
+    "bybit": Traits(rates_end="endTime"),
+    "htx": Traits(zoned=("1d",)),
+    **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after")),
 }
 
 
-def traits_of(venue: Any, symbol: str) -> Traits:  # noqa: ANN401
-    """Return the traits of a market. `binance` serves three APIs, whose markets share names such as BTCUSDT."""
-    if venue.id == "binance" and (market := venue.markets[symbol]).get("contract"):
+def traits_of(venue: Any, symbol: str = "") -> Traits:  # noqa: ANN401
+    """Return the traits of a venue, or of one market: `binance` serves three APIs, which share names like BTCUSDT."""
+    if symbol and venue.id == "binance" and (market := venue.markets[symbol]).get("contract"):
         return TRAITS["binanceusdm" if market["linear"] else "binancecoinm"]
     return TRAITS.get(venue.id, Traits())
 
@@ -119,8 +129,6 @@ def make_venue(
         )
     else:
         venue = getattr(module, settings.exchange)(config)
-    if venue.id == "htx":  # its days begin at 16:00 UTC, so they are joined from hours
-        venue.timeframes = {name: theirs for name, theirs in venue.timeframes.items() if name != "1d"}
     if settings.sandbox:
         try:
             venue.set_sandbox_mode(True)
@@ -295,7 +303,7 @@ def timeframe_within(venue: Any, symbol: str, bar_s: int) -> tuple[str, int]:  #
 
     Candles of more than a day do not count, because venues start them on different days.
     """
-    names = (venue.timeframes or ()) if venue.has.get("fetchOHLCV") else ()
+    names = set(venue.timeframes or ()).difference(traits_of(venue).zoned) if venue.has.get("fetchOHLCV") else ()
     units = "mhd" if venue.id.startswith("binance") and ":" in symbol else "smhd"  # only its spot API has seconds
     lengths = [(venue.parse_timeframe(name), name) for name in names if re.fullmatch(rf"[1-9]\d*[{units}]", name)]
     fitting = (each for each in lengths if bar_s % each[0] == 0 and each[0] * NS_PER_S <= NS_PER_DAY)
@@ -346,11 +354,11 @@ def why_no_rates(venue: Any, symbol: str) -> str:  # noqa: ANN401 - ccxt's class
 
 
 async def rates_between(
-    exchange: str, fetch: Callable[..., Awaitable[Any]], since: int, until: int
+    traits: Traits, fetch: Callable[..., Awaitable[Any]], since: int, until: int
 ) -> list[tuple[int, float | None]]:
     """Return the times and funding rates in [since, until), in ms."""
     found: dict[int, float | None] = {}
-    end = RATES_END.get(exchange)
+    end = traits.rates_end
     while since < until:
         answer = await fetch(since, RATES_PER_PAGE, {end: min(since + RATES_SPAN_MS, until)} if end else {})
         page = {each["timestamp"]: each["fundingRate"] for each in answer if (each["timestamp"] or 0) >= since}

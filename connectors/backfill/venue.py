@@ -24,6 +24,7 @@ from quorum.connectors.feeds.venue import (
     asked_wait_s,
     candles_per_page,
     check_responses,
+    count_contracts,
     paged_candles,
     rates_between,
     traits_of,
@@ -52,6 +53,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
         raise VenueError(f"--exchange {printable(name)}: not supported by ccxt{suggestion}")
     exchange = getattr(ccxt.async_support, name)()
     check_responses(exchange)
+    count_contracts(exchange)
     return exchange
 
 

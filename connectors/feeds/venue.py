@@ -77,6 +77,8 @@ class Traits(Struct, frozen=True):
     """Candles that begin by another clock than UTC, so they are joined from shorter ones."""
     zoned_streams: tuple[str, ...] = ("6h", "12h", "1d")
     """Candles that may do so by WebSocket, as at OKX: ccxt asks for those of UTC only by REST."""
+    contracts: int | str = ""
+    """Field of a candle with its volume in contracts, the unit of orders and trades, if ccxt reads that in coins."""
 
 
 _TESTED: dict[str, Any] = {"ticker_sizes": True, "zoned_streams": ()}
@@ -92,8 +94,9 @@ TRAITS: dict[str, Traits] = {
     "coinbase": Traits(**_TESTED, consecutive=True, newest_first=True, polls_book=True),
     "kraken": Traits(**_TESTED, consecutive=True, history="by_cursor"),
     "bybit": Traits(rates_end="endTime"),
-    "htx": Traits(zoned=("1d",)),
-    **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after")),
+    "htx": Traits(zoned=("1d",), contracts="vol"),
+    "blofin": Traits(contracts=5),
+    **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after", contracts=5)),
 }
 
 
@@ -136,6 +139,7 @@ def make_venue(
             raise FeedError(f"exchange {settings.exchange}: has no test network; remove `sandbox`") from None
     _direct(venue, settings, environment)
     check_responses(venue)
+    count_contracts(venue)
     if markets is not None:
         venue.set_markets(markets)
     return venue
@@ -203,6 +207,18 @@ def check_responses(venue: Any) -> None:  # noqa: ANN401
         return body
 
     venue.on_rest_response = checked
+
+
+def count_contracts(venue: Any) -> None:  # noqa: ANN401
+    """Make the volume of a contract's candles, fetched or streamed, a number of contracts."""
+    parse, field = venue.parse_ohlcv, traits_of(venue).contracts
+
+    def parsed(row: object, market: dict[str, Any] | None = None) -> Candle:
+        candle: Candle = parse(row, market)
+        return [*candle[:5], venue.safe_number(row, field)] if market and market["contract"] else candle
+
+    if field:
+        venue.parse_ohlcv = parsed
 
 
 def _replace_urls(venue: Any, addresses: object, urls: Mapping[str, str]) -> object:  # noqa: ANN401

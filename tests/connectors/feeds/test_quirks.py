@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorum.connectors.backfill.venue import Venue
+from quorum.connectors.backfill.venue import Venue, connect
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
@@ -87,3 +87,14 @@ def test_no_rate_is_lost_where_a_page_has_the_newest_of_its_span(exchange: str, 
 
     venue.publicGetPublicFundingRateHistory, venue.publicGetV5MarketFundingHistory = okx, bybit
     assert [at for at, _ in asyncio.run(Venue(venue, SYMBOL).funding(MIDNIGHT, times[-1] + 1))] == times
+
+
+@pytest.mark.parametrize("exchange", ["okx", "blofin", "htx"])
+def test_volume_counts_contracts_as_orders_do(exchange: str) -> None:
+    named = {"id": MIDNIGHT // 1000, "vol": 300, "amount": 3}
+    row, markets = named if exchange == "htx" else [MIDNIGHT, 9, 9, 9, 9, 300, 3, 27, 1], client(exchange).markets
+    for venue in (client(exchange), connect(exchange)):
+        venue.set_markets(markets)
+        venue.fetch2 = AsyncMock(return_value={"data": [row]})
+        assert asyncio.run(venue.fetch_ohlcv(SYMBOL))[0][5] == 300
+    assert client("htx").parse_ohlcv(named, {"contract": False})[5] == 3

@@ -25,8 +25,10 @@ from quorum.connectors.feeds.venue import (
     candles_per_page,
     check_responses,
     count_contracts,
+    joined_candles,
     paged_candles,
     rates_between,
+    timeframe_within,
     traits_of,
     why_no_rates,
 )
@@ -113,7 +115,10 @@ class Venue:
         return candles_per_page(self._exchange, self.symbol)
 
     async def candles(self, timeframe: str, opened: int, until: int, step: int) -> list[Candle]:
-        """Return the candles that opened in [opened, until), in ms. Handles missing minutes and truncated responses."""
+        """Return the candles that opened in [opened, until), in ms. Those that begin off the grid are joined."""
+        part, part_s = timeframe_within(self._exchange, self.symbol, step // 1000)
+        if 0 < part_s * 1000 < step:
+            return joined_candles(await self.candles(part, opened, until, part_s * 1000), step)
         fetch = partial(self._request, self._exchange.fetch_ohlcv, self.symbol, timeframe)
         return await paged_candles(fetch, opened, until, step, self.page)
 

@@ -352,9 +352,14 @@ async def candles_between(venue: Any, symbol: str, bar_s: int, since: int, until
     timeframe, part_s = timeframe_within(venue, symbol, bar_s)
     fetch = partial(venue.fetch_ohlcv, symbol, timeframe)
     parts = await paged_candles(fetch, since, until, part_s * 1000, candles_per_page(venue, symbol))
+    return joined_candles(parts, bar_s * 1000)
+
+
+def joined_candles(parts: Iterable[Candle], step: int) -> list[Candle]:
+    """Join shorter candles, oldest first, into those of `step` ms."""
     joined: dict[int, Candle] = {}
     for at, first, high, low, close, volume, *_ in (each for each in parts if None not in each[:5]):
-        start = at - at % (bar_s * 1000)
+        start = at - at % step
         bar = joined.setdefault(start, [start, first, high, low, close, 0.0])
         bar[2:] = max(bar[2], high), min(bar[3], low), close, bar[5] + (volume or 0.0)
     return list(joined.values())

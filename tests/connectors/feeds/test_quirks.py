@@ -98,3 +98,13 @@ def test_volume_counts_contracts_as_orders_do(exchange: str) -> None:
         venue.fetch2 = AsyncMock(return_value={"data": [row]})
         assert asyncio.run(venue.fetch_ohlcv(SYMBOL))[0][5] == 300
     assert client("htx").parse_ohlcv(named, {"contract": False})[5] == 3
+
+
+def test_downloaded_days_of_htx_begin_at_midnight_utc() -> None:
+    async def candles(_: str, timeframe: str, *__: int) -> object:
+        return [[MIDNIGHT + n * HOUR, n, n, n, n, 1] for n in range(-8, 72, {"4h": 4, "1d": 24}[timeframe])]
+
+    venue = client("htx")
+    venue.fetch_ohlcv = candles
+    days = asyncio.run(Venue(venue, SYMBOL).candles("1d", MIDNIGHT, MIDNIGHT + 48 * HOUR, 24 * HOUR))
+    assert days == [[MIDNIGHT, 0, 20, 0, 20, 6], [MIDNIGHT + 24 * HOUR, 24, 44, 24, 44, 6]]

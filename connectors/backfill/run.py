@@ -29,7 +29,7 @@ from quorum.connectors.importers.report import Dropped, Gaps, Report
 from quorum.connectors.importers.settings import Settings
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import missing_ranges
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.errors import VenueError
 
 PORTIONS = 4
@@ -37,7 +37,7 @@ PORTIONS = 4
 SIDES = {"buy": 1, "sell": -1}
 EARLIEST_MS = NS_PER_DAY // NS_PER_MS
 """Time from which on an exchange is asked for its oldest candle."""
-FUNDING_NS = NS_PER_DAY // 3
+FUNDING_MIN = 480
 """The longest time between two funding payments at the large venues."""
 Progress = Callable[[int], None]
 """Called with the additional time span that is done, in ns."""
@@ -73,7 +73,7 @@ async def backfill(
         progress(request.until_ns - request.since_ns - sum(hi - lo for lo, hi in spans))
         work = iter([portion for span in spans for portion in portions(span, request.kind)])
         await together(job.run(work) for _ in range(PORTIONS))
-    units = {"bars": f"bars of {request.interval_ns / NS_PER_S:g} s", "funding": "funding periods of 8 h"}
+    units = {"bars": f"bars of {request.interval_ns / NS_PER_S:g} s", "funding": "funding rates"}
     outcome.gaps = gaps(job.numbers(), units.get(request.kind, "trade ids"))
     return outcome
 
@@ -101,6 +101,18 @@ def _first_open(since_ns: int, interval_ns: int) -> int:
     return -(-(since_ns - interval_ns) // interval_ns) * interval_ns
 
 
+def _funding_numbers(times: Ints) -> Ints:
+    """Number a span's start, its rates and its end, skipping a number for each missing rate.
+
+    Venues change a market's interval, so each wait is measured by the longer of the waits before and after it.
+    """
+    waits = np.diff((times + NS_PER_MIN // 2) // NS_PER_MIN)
+    waits[0] += 1  # a rate at the very start belongs to the span
+    between = np.pad(waits[1:-1], 2)
+    beside = np.maximum(between[:-2], between[2:])[: len(waits)]
+    return np.append(0, np.cumsum(-(-waits // np.where(beside, np.minimum(beside, FUNDING_MIN), FUNDING_MIN))))
+
+
 @dataclass
 class _Job:
     """One backfill. Several calls of `run` share its portions."""
@@ -123,19 +135,25 @@ class _Job:
 
         Bars and rates are enclosed by the numbers that come before and after them, so that gaps at the ends count.
         """
-        request, begins_ns, is_funding = self.request, self.outcome.begins_ns, self.request.kind == "funding"
-        step, column = (FUNDING_NS, "observed_at") if is_funding else (request.interval_ns or 1, "number")
-        first, after = (-(-at // step) - (not is_funding) for at in (begins_ns, request.until_ns))
-        if request.kind != "trades":
-            yield np.array([first - 1]), np.array([begins_ns])
-        for lo, hi in portions((begins_ns, request.until_ns), request.kind):
+        request, ends = self.request, np.array([self.outcome.begins_ns, self.request.until_ns])
+        if request.kind == "trades":
+            yield from self._stored("number")
+        elif request.kind == "funding":
+            times = np.sort(np.concatenate([ends, *(at for at, _ in self._stored("observed_at"))]))
+            yield _funding_numbers(times), times
+        else:
+            step = request.interval_ns
+            yield (ends[:1] - 1) // step - 1, ends[:1]
+            yield from ((opened // step, at) for opened, at in self._stored("number"))
+            yield (ends[1:] - 1) // step, ends[1:]
+
+    def _stored(self, column: str) -> Iterator[tuple[Ints, Ints]]:
+        for lo, hi in portions((self.outcome.begins_ns, self.request.until_ns), self.request.kind):
             for file in self._files(lo):
                 table = read_columns(self.store, file, sorted({"observed_at", column}))
                 at = table["observed_at"].to_numpy()
                 inside = (at >= lo) & (at < hi)
-                yield table[column].to_numpy()[inside] // step, at[inside]
-        if request.kind != "trades":
-            yield np.array([after]), np.array([request.until_ns])
+                yield table[column].to_numpy()[inside], at[inside]
 
     async def _bars(self, portion: Span) -> list[Any]:
         step = self.request.interval_ns

@@ -50,7 +50,7 @@ def test_a_backfill_pages_resumes_and_counts_the_missing_rate(tmp_path: Path, mo
             "data", "download", "funding", "--exchange", "binance", "--symbol", SYMBOL, *period, "--into", tmp_path
         )
         assert result.code == 0, result
-    assert " 1 funding periods of 8 h missing" in result.out + result.err
+    assert " 1 funding rates missing" in result.out + result.err
     rows = [row for file in sorted(tmp_path.rglob("*.parquet")) for row in pq.ParquetFile(file).read().to_pylist()]
     assert [(row["occurred_at"], row["rate"]) for row in rows] == [(at * NS_PER_MS, -0.0001) for at in TIMES]
 

@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
 
+from quorum.connectors.backfill.run import backfill
 from quorum.connectors.backfill.venue import Venue, connect
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.venue import make_venue, timeframe_within, together
+from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed
+from tests.connectors.backfill.fetching import request_for
 from tests.connectors.feeds.texts_told import RecordingSink
 
 SYMBOL, MIDNIGHT, HOUR = "BTC/USDT:USDT", 1_704_067_200_000, 3_600_000
@@ -108,3 +112,22 @@ def test_downloaded_days_of_htx_begin_at_midnight_utc() -> None:
     venue.fetch_ohlcv = candles
     days = asyncio.run(Venue(venue, SYMBOL).candles("1d", MIDNIGHT, MIDNIGHT + 48 * HOUR, 24 * HOUR))
     assert days == [[MIDNIGHT, 0, 20, 0, 20, 6], [MIDNIGHT + 24 * HOUR, 24, 44, 24, 44, 6]]
+
+
+@pytest.mark.parametrize(
+    ("hours", "missing"),
+    [
+        ([*range(10), *range(13, 48)], 3),
+        (range(4, 44, 4), 2),
+        ([0, 8, 16, 17, 18, 19, 20, 24, 32, 40], 0),
+        ([0, 16, 32], 3),
+        ([], 6),
+    ],
+)
+def test_missing_rates_are_counted_by_the_interval_of_their_time(tmp_path: Path, hours: Any, missing: int) -> None:
+    venue, request = client("binance"), request_for("binance", "funding", MIDNIGHT, MIDNIGHT + 48 * HOUR)
+    rates = [{"timestamp": MIDNIGHT + hour * HOUR + hour % 3, "fundingRate": 0.0} for hour in hours]
+    venue.fetch_funding_rate_history = AsyncMock(return_value=rates)
+    gaps = asyncio.run(backfill(Venue(venue, SYMBOL), FolderStore(tmp_path), request)).gaps
+    assert gaps
+    assert gaps.missing == missing

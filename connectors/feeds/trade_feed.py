@@ -10,7 +10,7 @@ from typing import Any
 from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of, trade_of
 from quorum.connectors.feeds.protocol import Newest, Sink
 from quorum.connectors.feeds.venue import Traits, candles_between, next_update, paged_candles
-from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 
 MAX_PAGES = 1_000
 """Maximum number of pages per repair, in case a source returns the same page forever."""
@@ -166,6 +166,9 @@ class TradeFeed:
 class Bars:
     """Publishes the closed bars of one symbol."""
 
+    _longest_grid_ns = NS_PER_DAY
+    """Venues begin longer bars on different days: Binance's weeks on Monday, and Kraken's on Thursday."""
+
     def __init__(
         self,
         venue: Any,  # noqa: ANN401
@@ -179,8 +182,10 @@ class Bars:
         """`per_page` is the venue's limit of candles in a response; 0 if each response reaches the present."""
         self._venue, self._symbol, self._key, self._sink = venue, symbol, key, sink
         self._timeframe, self._interval_ns, self._per_page = timeframe, interval_ns, per_page
+        self._grid_ns = min(interval_ns, self._longest_grid_ns or interval_ns)
+        """Bars end at multiples of this."""
         self._next_ms: int | None = None
-        """Opening time of the next bar to publish."""
+        """Earliest opening time of the next bar to publish."""
         self._open: dict[int, Sequence[Any]] = {}
         """Latest state of unpublished bars by opening time in ms."""
         self.has_caught_up = False
@@ -198,7 +203,7 @@ class Bars:
     async def poll(self) -> None:
         """Publish each bar soon after its end, forever, using only REST."""
         if self._next_ms is None:
-            self._next_ms = self._sink.now() // self._interval_ns * self._interval_ns // NS_PER_MS
+            self._next_ms = self._opening_ms(self._sink.now())
         while True:
             await self.repair()
             self.has_caught_up = True
@@ -215,15 +220,19 @@ class Bars:
                     candles = await next_update(self._venue.watch_ohlcv(self._symbol, self._timeframe))
             except TimeoutError:
                 if self._next_ms is None:  # ib_async never updates a subscription that began without bars
-                    self._next_ms = (self._sink.now() // self._interval_ns - 1) * self._interval_ns // NS_PER_MS
+                    self._next_ms = self._opening_ms(self._sink.now() - self._grid_ns)
                 await self.repair()
             else:
                 await self.process(candles)
 
+    def _opening_ms(self, at: int) -> int:
+        """Return the earliest time at which a bar that is open at `at` can have opened."""
+        return (at - at % self._grid_ns + self._grid_ns - self._interval_ns) // NS_PER_MS
+
     def _wait_s(self) -> float:
-        """Return the time until the current bar has ended and the grace period is over."""
+        """Return the time until the current bar may have ended and the grace period is over."""
         now = self._sink.now() - GRACE_NS
-        return (self._interval_ns - now % self._interval_ns) / NS_PER_S
+        return (self._grid_ns - now % self._grid_ns) / NS_PER_S
 
     async def process(self, candles: Sequence[Sequence[Any]]) -> None:
         """Store the state of bars. Once a later bar begins, publish those before it."""
@@ -275,6 +284,8 @@ class Bars:
 
 class JoinedBars(Bars):
     """Bars of a length that the venue lacks, joined from its shorter candles. They can only be polled."""
+
+    _longest_grid_ns = 0
 
     async def _page(self) -> list[list[Any]]:
         until_ms = last_close(self._sink.now(), self._interval_ns) // NS_PER_MS

@@ -131,3 +131,31 @@ def test_missing_rates_are_counted_by_the_interval_of_their_time(tmp_path: Path,
     gaps = asyncio.run(backfill(Venue(venue, SYMBOL), FolderStore(tmp_path), request)).gaps
     assert gaps
     assert gaps.missing == missing
+
+
+def polled(monkeypatch: pytest.MonkeyPatch, hours: range, **settings: Any) -> tuple[list[Any], list[int]]:
+    """Poll candles of `hours.step` hours on a simulated clock. Return the bars, and the heartbeats' times in ms."""
+    venue, now, beats = client("binance"), [MIDNIGHT + hours.start * HOUR], []
+
+    async def sleep(wait_s: float) -> None:
+        now[0] += round(wait_s * 1000)
+        if now[0] > MIDNIGHT + hours.stop * HOUR:
+            raise EOFError
+
+    async def candles(_: str, __: str, since: int, ___: int) -> object:
+        return [[at, 1, 1, 1, 1, 1] for at in range(MIDNIGHT, now[0], hours.step * HOUR) if at >= since]
+
+    sink, venue.fetch_ohlcv = RecordingSink(lambda: now[0] * NS_PER_MS), candles
+    venue.watch_trades = lambda _: asyncio.Event().wait()
+    monkeypatch.setattr(sink, "heartbeat", lambda: beats.append(now[0]))
+    monkeypatch.setattr(asyncio, "sleep", sleep)
+    feed = Exchange("f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), **settings))
+    with suppress(EOFError):
+        asyncio.run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, {})))
+    return sink.events, beats
+
+
+@pytest.mark.parametrize("start", [1, 100])
+def test_a_polled_week_is_published_when_it_ends_on_monday(monkeypatch: pytest.MonkeyPatch, start: int) -> None:
+    bars, _ = polled(monkeypatch, range(start, 340, 168), publish=("bars",), interval="1w", transport="rest", stale_s=0)
+    assert [bar.observed_at // NS_PER_MS - MIDNIGHT for bar in bars] == [168 * HOUR + 2000, 336 * HOUR + 2000]

@@ -171,7 +171,8 @@ class Exchange:
     def _bar_jobs(self, venue: Any, symbol: str, bars: Bars) -> list[Job]:  # noqa: ANN401
         interval = self._settings.interval
         if self._settings.transport == "rest" or self._joins or not venue.has.get("watchOHLCV"):
-            return [bars.poll()]
+            is_alone = {"trades", "quotes"}.isdisjoint(self._settings.publish)  # or it would hide their dead stream
+            return [bars.poll(self._settings.stale_s / 2 if is_alone else 0.0)]
         if interval in self._traits.zoned_streams:  # the stream is only a sign of life
             return [bars.poll(), _watch_forever(venue.watch_ohlcv, symbol, interval)]
         return [bars.watch()]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import partial
+from math import inf
 from typing import Any
 
 from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of, trade_of
@@ -200,14 +201,16 @@ class Bars:
             return
         self._next_ms = newest.occurred_at // NS_PER_MS
 
-    async def poll(self) -> None:
-        """Publish each bar soon after its end, forever, using only REST."""
+    async def poll(self, beat_s: float = 0.0) -> None:
+        """Publish each bar soon after its end, forever, by REST. With `beat_s`, poll that often as a sign of life."""
         if self._next_ms is None:
             self._next_ms = self._opening_ms(self._sink.now())
         while True:
             await self.repair()
             self.has_caught_up = True
-            await asyncio.sleep(self._wait_s())
+            if beat_s:
+                self._sink.heartbeat()
+            await asyncio.sleep(min(self._wait_s(), beat_s or inf))
 
     async def watch(self) -> None:
         """Publish each bar once the next one begins, forever. If no update of the next bar arrives, use REST."""

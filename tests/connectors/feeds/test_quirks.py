@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import suppress
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -159,3 +160,10 @@ def polled(monkeypatch: pytest.MonkeyPatch, hours: range, **settings: Any) -> tu
 def test_a_polled_week_is_published_when_it_ends_on_monday(monkeypatch: pytest.MonkeyPatch, start: int) -> None:
     bars, _ = polled(monkeypatch, range(start, 340, 168), publish=("bars",), interval="1w", transport="rest", stale_s=0)
     assert [bar.observed_at // NS_PER_MS - MIDNIGHT for bar in bars] == [168 * HOUR + 2000, 336 * HOUR + 2000]
+
+
+def test_polled_bars_are_a_sign_of_life_unless_that_would_hide_a_dead_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+    _, beats = polled(monkeypatch, range(2), publish=("bars",), interval="1h", transport="rest")
+    assert max(b - a for a, b in pairwise([MIDNIGHT, *beats, MIDNIGHT + 2 * HOUR])) == 30_000
+    bars, beats = polled(monkeypatch, range(4), publish=("bars", "trades"), interval="3h")
+    assert (len(bars), beats) == (1, [])

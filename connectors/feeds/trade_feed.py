@@ -12,6 +12,7 @@ from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of,
 from quorum.connectors.feeds.protocol import Newest, Sink
 from quorum.connectors.feeds.venue import Traits, candles_between, next_update, paged_candles
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
+from quorum.schemas.fields import INT64_MAX
 
 MAX_PAGES = 1_000
 """Maximum number of pages per repair, in case a source returns the same page forever."""
@@ -91,10 +92,14 @@ class TradeFeed:
         """Fetch and publish the trades after the last published one, up to the trade `before` or the newest."""
         for _ in range(MAX_PAGES):
             previous = self._number
-            page = await self._page()
-            for trade in page:
-                if before is None or number_of(trade["id"]) < before:
-                    self._publish(trade)
+            for place, trade in enumerate(await self._page()):
+                number = min(number_of(trade["id"]), before or INT64_MAX)
+                # REST omits prints outside the order book. With a key, nothing is lost before a page either.
+                if self._traits.trade_type and self._traits.consecutive and (place or self._venue.apiKey):
+                    self._number = max(self._number or 0, number - 1)
+                if number == before:
+                    break
+                self._publish(trade)
             if previous == self._number or previous is None or (before is not None and self._number == before - 1):
                 return
 

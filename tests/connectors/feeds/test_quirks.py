@@ -167,3 +167,26 @@ def test_polled_bars_are_a_sign_of_life_unless_that_would_hide_a_dead_stream(mon
     assert max(b - a for a, b in pairwise([MIDNIGHT, *beats, MIDNIGHT + 2 * HOUR])) == 30_000
     bars, beats = polled(monkeypatch, range(4), publish=("bars", "trades"), interval="3h")
     assert (len(bars), beats) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("key", "page", "numbers", "gaps"),
+    [
+        ("", [1, 3, 5, 8, 9], [1, 3, 5, 8], []),
+        ("key", [3, 5, 8], [1, 3, 5, 8], []),
+        ("", [3, 5, 8], [1, 3, 5, 8], ["2 to 2"]),
+        ("", [10, 11], [1, 8], ["2 to 7"]),
+    ],
+)
+def test_numbers_that_binances_futures_skip_within_a_page_are_not_missing(
+    key: str, page: list[int], numbers: list[int], gaps: list[str]
+) -> None:
+    def trades(*ids: int) -> object:
+        return [{"id": str(n), "timestamp": MIDNIGHT, "price": n, "amount": 1, "info": {}} for n in ids]
+
+    venue = client("binanceusdm")
+    venue.apiKey, venue.fetch_trades = key, AsyncMock(return_value=trades(*page))
+    venue.watch_trades = AsyncMock(side_effect=[trades(1, 8)])
+    sink = published(venue)
+    assert [event.price for event in sink.events] == numbers
+    assert [" ".join(reason.split()[2:5]) for reason, _ in sink.refused] == gaps

@@ -24,8 +24,8 @@ from quorum.connectors.feeds.venue import (
     asked_wait_s,
     candles_per_page,
     check_responses,
-    count_contracts,
     joined_candles,
+    mend_candles,
     paged_candles,
     rates_between,
     timeframe_within,
@@ -55,7 +55,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
         raise VenueError(f"--exchange {printable(name)}: not supported by ccxt{suggestion}")
     exchange = getattr(ccxt.async_support, name)()
     check_responses(exchange)
-    count_contracts(exchange)
+    mend_candles(exchange)
     return exchange
 
 

@@ -79,6 +79,8 @@ class Traits(Struct, frozen=True):
     """Candles that may do so by WebSocket, as at OKX: ccxt asks for those of UTC only by REST."""
     contracts: int | str = ""
     """Field of a candle with its volume in contracts, the unit of orders and trades, if ccxt reads that in coins."""
+    limit_hides_past: bool = False
+    """Whether a request with a limit returns a contract's newest candles, whatever its start."""
 
 
 _TESTED: dict[str, Any] = {"ticker_sizes": True, "zoned_streams": ()}
@@ -94,7 +96,7 @@ TRAITS: dict[str, Traits] = {
     "coinbase": Traits(**_TESTED, consecutive=True, newest_first=True, polls_book=True),
     "kraken": Traits(**_TESTED, consecutive=True, history="by_cursor"),
     "bybit": Traits(rates_end="endTime"),
-    "htx": Traits(zoned=("1d",), contracts="vol"),
+    "htx": Traits(zoned=("1d",), contracts="vol", limit_hides_past=True),
     "blofin": Traits(contracts=5),
     **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after", contracts=5)),
 }
@@ -139,7 +141,7 @@ def make_venue(
             raise FeedError(f"exchange {settings.exchange}: has no test network; remove `sandbox`") from None
     _direct(venue, settings, environment)
     check_responses(venue)
-    count_contracts(venue)
+    mend_candles(venue)
     if markets is not None:
         venue.set_markets(markets)
     return venue
@@ -209,16 +211,21 @@ def check_responses(venue: Any) -> None:  # noqa: ANN401
     venue.on_rest_response = checked
 
 
-def count_contracts(venue: Any) -> None:  # noqa: ANN401
-    """Make the volume of a contract's candles, fetched or streamed, a number of contracts."""
-    parse, field = venue.parse_ohlcv, traits_of(venue).contracts
+def mend_candles(venue: Any) -> None:  # noqa: ANN401
+    """Make a contract's candles begin where they are asked for, and count their volume in contracts."""
+    parse, fetch, traits = venue.parse_ohlcv, venue.fetch_ohlcv, traits_of(venue)
 
     def parsed(row: object, market: dict[str, Any] | None = None) -> Candle:
         candle: Candle = parse(row, market)
-        return [*candle[:5], venue.safe_number(row, field)] if market and market["contract"] else candle
+        return [*candle[:5], venue.safe_number(row, traits.contracts)] if market and market["contract"] else candle
 
-    if field:
+    def fetched(symbol: str, timeframe: str, since: int, limit: int) -> object:
+        return fetch(symbol, timeframe, since, None if venue.markets[symbol]["contract"] else limit)
+
+    if traits.contracts:
         venue.parse_ohlcv = parsed
+    if traits.limit_hides_past:
+        venue.fetch_ohlcv = fetched
 
 
 def _replace_urls(venue: Any, addresses: object, urls: Mapping[str, str]) -> object:  # noqa: ANN401

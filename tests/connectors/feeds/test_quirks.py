@@ -101,7 +101,7 @@ def test_volume_counts_contracts_as_orders_do(exchange: str) -> None:
     for venue in (client(exchange), connect(exchange)):
         venue.set_markets(markets)
         venue.fetch2 = AsyncMock(return_value={"data": [row]})
-        assert asyncio.run(venue.fetch_ohlcv(SYMBOL))[0][5] == 300
+        assert asyncio.run(venue.fetch_ohlcv(SYMBOL, "1m", MIDNIGHT, 1))[0][5] == 300
     assert client("htx").parse_ohlcv(named, {"contract": False})[5] == 3
 
 
@@ -190,3 +190,11 @@ def test_numbers_that_binances_futures_skip_within_a_page_are_not_missing(
     sink = published(venue)
     assert [event.price for event in sink.events] == numbers
     assert [" ".join(reason.split()[2:5]) for reason, _ in sink.refused] == gaps
+
+
+def test_the_past_of_a_perpetual_at_htx_is_requested_without_the_size_that_overrides_its_span() -> None:
+    venue = client("htx")
+    venue.fetch = AsyncMock(return_value={"data": []})
+    asyncio.run(Venue(venue, SYMBOL).candles("1h", MIDNIGHT, MIDNIGHT + HOUR, HOUR))
+    assert f"from={MIDNIGHT // 1000}" in (url := venue.fetch.call_args.args[0])
+    assert "size=" not in url

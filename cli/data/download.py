@@ -115,7 +115,7 @@ def _download_stock(source: str, symbol: str, span_ns: tuple[int, int], into: Pa
     name = instrument or f"{symbol.upper()}/{stock.currency}@{source}"
     import_(write_stock(stock, into, name), into, name, interval="1d", max_lost_pct=100)  # the report counts them
     for day, action, _ in (row for row in stock.actions if row[2] is None):
-        tell(f"warning: the {action} of {day} is left out; import what it did to the shares as a corporate action")
+        tell(f"warning: the {action} of {day} is left out; import what holders got as a corporate action")
 
 
 async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> Outcome:

@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from quorum.connectors.files.wholefile import atomic_write
-from quorum.connectors.importers.actions import distributions, simplest
+from quorum.connectors.importers.actions import distributions, is_unreal, simplest
 from quorum.connectors.importers.report import printable
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.errors import ArchiveError
@@ -42,11 +42,14 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
     table, currency = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False), ticker.history_metadata["currency"]
     stock, shares, unit = Stock(_IN_CENTS.get(currency, currency), [], []), 1.0, 100 if currency in _IN_CENTS else 1
     table["paid"] = distributions(table["Dividends"], table.get("Capital Gains", 0.0))
+    table["is_doubtful"] = is_unreal(table["paid"], table["Close"].ffill().shift(), table["Low"].bfill())
     for at, row in reversed(table.to_dict("index").items()):
         day, paid = f"{at:%Y-%m-%d}", row["paid"]
         prices = (f"{row[name] * shares / unit:.7g}" for name in ("Open", "High", "Low", "Close"))  # 32-bit floats
         stock.bars.append((day, *prices, round(row["Volume"] / shares)))
-        if paid:
+        if paid and row["is_doubtful"]:
+            stock.actions.append((day, "implausible dividend", None))
+        elif paid:
             stock.actions.append((day, "dividend", f"{paid * shares / unit:.7g}"))
         if ratio := simplest(row["Stock Splits"]):
             stock.actions.append((day, "split", ratio))

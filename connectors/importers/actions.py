@@ -20,7 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from quorum.connectors.archive.columns import Floats
+from quorum.connectors.archive.columns import Floats, Mask
 from quorum.connectors.archive.folders import SCHEMAS, by_value
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.dates import as_iso
@@ -99,6 +99,14 @@ def simplest(ratio: float, error: float = 2e-4) -> float:
 def distributions(dividends: Floats, gains: Floats) -> Floats:
     """Return what a fund paid on each day. For some, Yahoo's dividends include the capital gains, so are never less."""
     return dividends if (dividends >= gains).all() else dividends + gains
+
+
+def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
+    """Return whether payouts exceed a tenth of the price `before`, yet it never fell by a quarter of them.
+
+    Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its closes by them.
+    """
+    return (paid > before / 10) & (before - low < paid / 4)
 
 
 def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
@@ -229,6 +237,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
     paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
     starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
+    differs, is_stated = np.zeros(len(starts), np.bool_), ~np.isin(ratios, (0, 1))
     if has_adjusted:
         falls, noise = _adjustments(close, shown["adjusted_close"])
         is_split, moves = np.abs(np.log(falls)) > log(LEAST_SPLIT), np.abs(falls - 1) > noise
@@ -237,24 +246,26 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
             restated = paid / np.where(ratios > 0, ratios, 1)  # on the day of a split, Yahoo may state it per old share
             paid = np.where(np.abs(restated - implied) <= slack, restated, paid)
             differs = (paid > 0) & ~is_split & (np.abs(paid - implied) > slack + paid / 4)
-            if (moves & ~is_split).any() and (times := [*compress(starts, differs)]):
-                noted[key]["doubtful"] = times
-                batch.note(
-                    f"{key}: the adjusted close contradicts {len(times)} of the dividends; check {utc(times[0])[:10]}"
-                )
+            differs &= (moves & ~is_split).any()
             paid = np.where(moves | (paid < slack), paid, 0)
         elif np.count_nonzero(moves & ~is_split & (falls < 1)) > 1 + np.count_nonzero(moves) // 10:
             noted[key]["dividends"], batch.report.prices = at[1:][moves].tolist(), ""
             batch.note(f"{key}: the adjusted close is no multiple of the close, so it tells no dividends or splits")
             return
         else:
-            is_paid = moves & (np.isin(ratios, (0, 1)) if "split" in shown else ~is_split)
+            is_paid = moves & (~is_stated if "split" in shown else ~is_split)
             paid = np.where(is_paid, np.round(close[:-1] * (1 - 1 / falls), 6), 0)
         for i in np.flatnonzero(is_split & (paid < close[:-1] / 10)).tolist() if "split" not in shown else ():
             ratios[i] = simplest(falls[i], noise[i])
     else:
         is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
         falls = close[:-1] / (np.where(is_long, close[1:], bars["open"].to_numpy()[1:]) + paid)
+    worth = paid + close[:-1] * (1 - 1 / np.where(ratios > 0, ratios, 1))  # an inferred split may be such a dividend
+    unreal = ~is_stated & (close[:-1] > 0) & is_unreal(worth, close[:-1], bars["low"].to_numpy()[1:])
+    paid, ratios = np.where(unreal, 0, paid), np.where(unreal, 0, ratios)
+    if times := [*compress(starts, differs | unreal)]:
+        noted[key]["doubtful"] = times
+        batch.note(f"{key}: the price or its adjustment contradicts {len(times)} dividends; check {utc(times[0])[:10]}")
     splits = np.flatnonzero((ratios > 0) & (ratios != 1)).tolist() if batch.vendor.name != "Yahoo" else []
     # Many sources list a split, and have divided the earlier prices by it. A small one follows the others.
     clear = {i: shows_split(falls[i], ratios[i]) for i in splits if has_adjusted or is_clear(ratios[i])}

@@ -140,8 +140,8 @@ _CONSEQUENCES = {
     ),
     "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
     "doubtful": (
-        "the imported file's adjusted close contradicts its dividend, which was paid as stated unless that close shows"
-        " none; correct the file"
+        "the imported file's price or adjusted close contradicts its dividend, which was paid as stated unless either"
+        " shows none; correct the file"
     ),
     "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
     "assumed": (

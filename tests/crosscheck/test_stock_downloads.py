@@ -70,6 +70,30 @@ def test_yahoos_prices_become_those_that_were_traded(
         assert (summary["end_equity"], summary["corporate_actions"]["dividends_received"]) == (100_000, 4000)
 
 
+@pytest.mark.parametrize(
+    ("dividend", "split", "paid"),
+    [
+        ({"amount": 1}, 0, "1"),
+        ({"amount": 100}, 0, None),
+    ],
+)
+def test_yahoos_faulty_dividends_are_not_paid_as_stated(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, dividend: dict[str, Any], split: int, paid: str | None
+) -> None:
+    quote = {name: [200.0] * 2 + [199.0] * 3 for name in ("open", "high", "low", "close", "volume")}
+    result = {
+        "meta": {"currency": "USD", "instrumentType": "EQUITY", "exchangeTimezoneName": "UTC", "validRanges": ["max"]},
+        "timestamp": OPENS,
+        "events": {
+            "dividends": {"a": dividend | {"date": OPENS[2]}},
+            "splits": {"b": {"date": OPENS[2], "numerator": split, "denominator": 1}} if split else {},
+        },
+        "indicators": {"quote": [quote], "adjclose": [{"adjclose": [199.0] * 5}]},
+    }
+    serve_yahoo(monkeypatch, tmp_path, {"chart": {"result": [result], "error": None}})
+    assert fetch_stock("yahoo", "ACME", *YEARS).actions[0][::2] == (DAYS[2], paid)
+
+
 def test_an_unknown_symbol_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     serve_yahoo(monkeypatch, tmp_path, {"chart": {"result": None, "error": {"code": "Not Found", "description": "No"}}})
     assert "ACME was not downloaded" in refusal(*download(tmp_path, "yahoo"))

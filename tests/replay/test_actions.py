@@ -450,6 +450,14 @@ def test_a_dividend_that_the_adjusted_close_contradicts_is_named(tmp_path: Path)
     assert "contradicts" in str(replayed(tmp_path)["caveats"])
 
 
+@pytest.mark.parametrize("stated", [{}, {"Dividends": on_day_3(40)}])
+def test_a_huge_dividend_that_the_price_does_not_show_is_not_paid(tmp_path: Path, stated: dict[str, Any]) -> None:
+    bars(tmp_path, [100] * 6, Adj_Close=[60] * 3 + [100] * 3, **stated)
+    summary = replayed(tmp_path)
+    assert returns(summary) == (0, 0)
+    assert "contradicts" in str(summary["caveats"])
+
+
 def test_a_dividend_per_old_share_follows_the_split_of_its_day(tmp_path: Path) -> None:
     bars(tmp_path, [100] * 3 + [98] * 3, Adj_Close=[98] * 6, Dividends=on_day_3(10), Stock_Splits=on_day_3(5))
     summary = replayed(tmp_path)

@@ -41,8 +41,11 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
     ticker = yfinance.Ticker(symbol)
     table, currency = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False), ticker.history_metadata["currency"]
     stock, shares, unit = Stock(_IN_CENTS.get(currency, currency), [], []), 1.0, 100 if currency in _IN_CENTS else 1
-    table["paid"] = distributions(table["Dividends"], table.get("Capital Gains", 0.0))
-    table["is_doubtful"] = is_unreal(table["paid"], table["Close"].ffill().shift(), table["Low"].bfill())
+    stated, before = distributions(table["Dividends"], table.get("Capital Gains", 0.0)), table["Close"].ffill().shift()
+    factors, restated = table["Adj Close"] / table["Close"], stated / table["Stock Splits"].replace(0, 1)
+    is_per_old_share = (before * (1 - factors.shift() / factors) / restated).between(0.98, 1.02)
+    table["paid"] = restated.where(is_per_old_share, stated)
+    table["is_doubtful"] = is_unreal(table["paid"], before, table["Low"].bfill())
     for at, row in reversed(table.to_dict("index").items()):
         day, paid = f"{at:%Y-%m-%d}", row["paid"]
         prices = (f"{row[name] * shares / unit:.7g}" for name in ("Open", "High", "Low", "Close"))  # 32-bit floats

@@ -75,6 +75,8 @@ def test_yahoos_prices_become_those_that_were_traded(
     [
         ({"amount": 1}, 0, "1"),
         ({"amount": 100}, 0, None),
+        ({"amount": 5}, 5, "1"),
+        ({"amount": 1}, 5, "1"),
     ],
 )
 def test_yahoos_faulty_dividends_are_not_paid_as_stated(

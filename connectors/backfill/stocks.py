@@ -46,11 +46,16 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
     is_per_old_share = (before * (1 - factors.shift() / factors) / restated).between(0.98, 1.02)
     table["paid"] = restated.where(is_per_old_share, stated)
     table["is_doubtful"] = is_unreal(table["paid"], before, table["Low"].bfill())
+    has_list = stated.any() and "max" in ticker.history_metadata["validRanges"]
+    listed = ticker.dividends if has_list else None  # only this tells their currencies, if Yahoo names any
+    paid_in = {f"{at:%Y-%m-%d}": name for at, name in getattr(listed, "currency", {}).items() if isinstance(name, str)}
     for at, row in reversed(table.to_dict("index").items()):
         day, paid = f"{at:%Y-%m-%d}", row["paid"]
         prices = (f"{row[name] * shares / unit:.7g}" for name in ("Open", "High", "Low", "Close"))  # 32-bit floats
         stock.bars.append((day, *prices, round(row["Volume"] / shares)))
-        if paid and row["is_doubtful"]:
+        if paid and paid_in.get(day, "") not in ("", currency):
+            stock.actions.append((day, f"dividend in {printable(paid_in[day])}", None))
+        elif paid and row["is_doubtful"]:
             stock.actions.append((day, "implausible dividend", None))
         elif paid:
             stock.actions.append((day, "dividend", f"{paid * shares / unit:.7g}"))

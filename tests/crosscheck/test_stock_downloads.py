@@ -75,6 +75,8 @@ def test_yahoos_prices_become_those_that_were_traded(
     [
         ({"amount": 1}, 0, "1"),
         ({"amount": 100}, 0, None),
+        ({"amount": 1, "currency": "HKD"}, 0, None),
+        ({"amount": 1, "currency": "USD"}, 0, "1"),
         ({"amount": 5}, 5, "1"),
         ({"amount": 1}, 5, "1"),
     ],

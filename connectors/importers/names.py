@@ -26,19 +26,19 @@ _PRICES = {
         mín minimo plus_bas bas najnizszy мин минимум düşük terendah""",
     "close": """close c close_price closing_price clspric close_last last last_price latest price settle 收盘
         收盘价 收盤價 終値 종가 schluss schlusskurs zuletzt cierre último fechamento ultimo chiusura dernier
-        clôture zamkniecie цена закрытие şimdi terakhir""",
+        clôture zamkniecie цена закрытие şimdi terakhir px_last""",
 }
 OHLC = tuple(_PRICES)
 _VOLUME = """
     volume v tickvol tick_volume tickqty vol total_volume totalvolume volumefrom base_volume ttl_trd_qnty tottrdqty
     ttltradgvol total_traded_quantity shares_traded no_of_shares 成交量 成交股數 出来高 거래량
-    volumen stück stücke wolumen объём объем hacim
+    volumen stück stücke wolumen объём объем hacim px_volume
 """
 _MARKET = {"observed_at": _RECEIVED, "symbol": _SYMBOL}
 _BARS = {
-    "ts": f"ts timeopen {_TIME}",
+    "ts": f"ts time_period_start timeopen {_TIME}",
     "closed_at": "close_time closetime timeclose end_time endtime end eob",
-    **_PRICES,
+    **{p: f"{names} price_{p} px_{p}" for p, names in _PRICES.items()},
     **{f"adjusted_{p}": f"adj_{p} adj{p} adjusted_{p} {p}_adj {p}_adjusted {p}_qfq {p}_hfq" for p in OHLC},
     **{
         f"{side}_{p}": f"{side}_{p} {side}{p} {p}_{side} {p}{side} {side}_{p[0]} {side[0]}{p[0]}"

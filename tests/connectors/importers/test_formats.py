@@ -81,6 +81,13 @@ def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_pa
             "ascii",
             "2025-01-01T00:01",
         ),
+        ("X.csv", "date,PX_OPEN,PX_HIGH,PX_LOW,PX_LAST\n2024-01-02,2,4,1,3\n2024-01-03,2,4,1,3", "ascii", "2024-01-03"),
+        (
+            "X.csv",
+            "time_period_start,price_open,price_high,price_low,price_close\n1735689600,2,4,1,3\n1735689660,2,4,1,3\n",
+            "ascii",
+            "2025-01-01T00:01",
+        ),
         ("X.Last.txt", "20240102 143100;2;4;1;3;9\n20240102 143200;2;4;1;3;9\n", "ascii", "2024-01-02T14:31"),
         (
             "X.csv",

@@ -357,11 +357,13 @@ def _pace(state: State, command: m.Command, result: object) -> None:
             state.backoffs = {key: each for key, each in state.backoffs.items() if each.until > now - OVERLAP_NS}
             asked_s = result.retry_after_s if isinstance(result, Refusal) else 0
             waits = [(state.backoffs.setdefault(endpoint, Backoff()), 2)]
-            if isinstance(result, Refusal) or not state.is_known_to_fail(command):
-                waits.append((state.pause, 1))
             has_waited = isinstance(command, m.Place) and isinstance(result, m.Failure)  # a timeout is pause enough
             since = state.asked_at if has_waited else now
             is_urgent = any(protection.lacks_stop(inst) for inst in state.instruments.values() if inst.is_listed)
+            is_close = isinstance(command, m.Place) and _is_close(state, command)
+            stop_goes_first = is_urgent and is_close and not (asked_s or state.pause.failures)
+            if not (stop_goes_first if isinstance(result, Refusal) else state.is_known_to_fail(command)):
+                waits.append((state.pause, 1))
             for backoff, factor in waits:
                 backoff.failures += 1
                 longest_s = URGENT_PAUSE_S if is_urgent and backoff.failures < URGENT_TRIES else LONGEST_PAUSE_S
@@ -370,6 +372,11 @@ def _pace(state: State, command: m.Command, result: object) -> None:
             return
     state.pause.failures = 0
     state.backoffs.pop(endpoint, None)
+
+
+def _is_close(state: State, command: m.Place) -> bool:
+    placed = state.instruments[command.placements[0].instrument].live[command.placements[0].id]
+    return placed.is_immediate and placed.order.role != "entry"
 
 
 def _endpoint(state: State, command: m.Command) -> tuple[type, str]:

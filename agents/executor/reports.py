@@ -85,7 +85,7 @@ def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order.failures += placed.status == "sent" and order.role == "stop" and not placed.seems_refused
     inst.is_contested |= placed.status == "open" and order.role == "stop"
     signal(state, placed, "absent", reason="the venue does not know the order")
-    if not (order.is_triggered and inst.may_repeat_stop):  # otherwise the stop has rested beside it
+    if order.unplaced >= MAX_LOST and not (order.is_triggered and inst.may_repeat_stop):  # or the stop rests beside it
         _give_way(inst, placed, state.now + RECONCILE_NS)
     placed.find_at = NEVER
     _recount(state, inst)
@@ -159,6 +159,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         return
     _compare_terms(state, inst, placed, listed)
     accept(state, placed.order, listed.venue_order)
+    placed.order.is_put_off &= not placed.is_immediate
     if listed.filled > max(placed.reported, placed.booked):
         inst.doubt()
     placed.reported, placed.unlisted_at = max(placed.reported, listed.filled), 0
@@ -241,13 +242,21 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         state.reconcile_at = min(state.reconcile_at, state.now)
     if order.role == "entry":
         _reject_entry(state, order, refusal)
-        return
+    else:
+        _retry_close(state, inst, placed, refusal)
+
+
+def _retry_close(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:
+    """Decide when and how a refused stop, target or exit is tried again."""
+    order = placed.order
     inst.doubt()  # the position may be smaller than it seems
     may_be_locked = state.now < inst.locked_at + POLL_NS or any(each.may_be_lost for each in inst.live.values())
     if inst.market.status == "suspended" or inst.blocker:  # nothing is given up for that
         _defer(placed, state.now + RECONCILE_NS)
     elif inst.lost_closers or (refusal.kind == "funds" and may_be_locked):
         _defer(placed, state.now + WATCH_NS)  # an order that does not show yet may have closed or locked the position
+    elif order.is_put_off and placed.is_immediate:
+        order.is_put_off = False  # the venue is back, and the stop may have to make room
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not (order.is_triggered or state.cut_off_at):
@@ -258,6 +267,7 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
 
 def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
     """Wait for a busy venue. If that lasts, check once whether it has suspended the market."""
+    placed.order.is_put_off |= placed.is_immediate and placed.order.unplaced >= MAX_LOST
     if placed.order.unplaced == MAX_FAILURES:
         state.recheck_markets(POLL_NS)
     _give_way(inst, placed, state.now + min(placed.order.unplaced * NS_PER_S, POLL_NS))
@@ -272,11 +282,11 @@ def _reject_entry(state: State, order: Order, refusal: Refusal) -> None:
 
 
 def _give_way(inst: InstrumentState, placed: Placed, until: int) -> None:
-    """Let the stop return for a while, if a closing order that needs its place keeps failing to arrive."""
+    """Let the stop return for a while, if a closing order that needs its place fails to arrive."""
     order = placed.order
     needs_place = placed.is_immediate and order.role != "entry" and not (order.role == "exit" and inst.is_guarded)
     can_return = inst.market.has_stops and (order.role != "stop" or order.may_rest)
-    if needs_place and can_return and order.unplaced >= MAX_LOST:
+    if needs_place and can_return:
         order.retry_at = until
 
 

@@ -323,9 +323,12 @@ def _count_outcome(inst: InstrumentState, placed: Placed, event: PlacementChange
     """Count a placement that was found or missed. Either way its id is used up: the venue may have forgotten it."""
     inst.pass_over(event.book, placed)
     if placed.status == "sent" and event.status == "missing":
-        placed.order.unplaced += 1
+        placed.order.unplaced += not placed.is_overtaken
     elif placed.status == "sent" and not placed.is_fallback:
         placed.order.unplaced = 0
+    if (placed.status, event.status, placed.placement.order_type) == ("sent", "open", "stop"):
+        for other in inst.placed(placed.order):
+            other.is_overtaken = other is not placed and not other.is_immediate
 
 
 def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:

@@ -510,9 +510,8 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
     slices = [placed for placed in slices if _counts(inst, placed)]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
-    if inst.may_repeat_stop:  # one that may be lost is not waited for; if it turns up, one goes
-        lost = [p for p in slices if p.may_be_lost and p not in leaving]
-        leaving += lost[: MAX_FAILURES - 1 if any(p.seems_refused for p in lost) else 1]
+    lost = [p for p in slices if p.may_be_lost and p not in leaving and inst.may_repeat_stop]
+    leaving += lost  # they are not waited for; if one turns up, one goes
     yield from _repairs(state, inst, cover)
     slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)
@@ -540,8 +539,13 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
         due = stop.rest_at if stop.is_triggered else stop.retry_at
-        task = Task(Rank.PROTECT, drafts, max(due, _blocked_until(inst)))
+        task = Task(Rank.PROTECT, drafts, max(due, _repeat_at(lost), _blocked_until(inst)))
         yield from _after_a_look(state, inst, task) if any(p.status == "open" for p in leaving) else [task]
+
+
+def _repeat_at(lost: list[Placed]) -> int:
+    """Return when to repeat a stop. Each wait is a second longer, since all may arrive and must be looked up."""
+    return lost[-1].changed_at + (len(lost) - 1) * NS_PER_S if lost[1:] else 0
 
 
 def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:

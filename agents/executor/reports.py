@@ -82,7 +82,8 @@ def on_identified(state: State, inst: InstrumentState, venue_order: str, name: s
 
 def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order = placed.order
-    order.failures += placed.status == "sent" and order.role == "stop" and not placed.seems_refused
+    if placed.status == "sent" and order.role == "stop":
+        order.failures += not (placed.seems_refused or placed.is_overtaken)
     inst.is_contested |= placed.status == "open" and order.role == "stop"
     signal(state, placed, "absent", reason="the venue does not know the order")
     if order.unplaced >= MAX_LOST and not (order.is_triggered and inst.may_repeat_stop):  # or the stop rests beside it

@@ -178,6 +178,8 @@ class Placed(Struct, eq=False):
     """Sum of its trades."""
     stop: Order | None = None
     """The stop that is attached to it."""
+    is_overtaken: bool = False
+    """Whether it is a stop, and the venue has taken another for its order meanwhile. Its loss is then no failure."""
 
     reported: Decimal = ZERO
     """Quantity that the venue reports as filled."""

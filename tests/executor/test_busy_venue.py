@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from decimal import Decimal
 
 import pytest
 
+from quorum.testkit.venue.engine import RejectedError
 from tests.agents.builders import BTC
 from tests.executor.test_duties import Case
 from tests.executor.test_triggered_stops import fail, kinds, seconds_with_stop
@@ -71,3 +73,27 @@ def test_no_exit_follows_a_stop_that_has_traded_between_two_tries(kind: str) -> 
     case.engine.trade_manually(BTC, "buy", D(2))
     assert_logged(case)
     assert case.held() == 2
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual"])
+@pytest.mark.parametrize("seconds", [5, 30])
+@pytest.mark.parametrize("then", ["nothing", "restart", "all arrive"])
+def test_a_stop_rests_soon_after_an_overload_and_the_lost_ones_do_no_harm(kind: str, seconds: int, then: str) -> None:
+    case = Case(kind)
+    case.change(in_flight_s=70)
+    case.able().order()
+    lost = fail(case, "lost", "stop")
+    case.stop()
+    case.run(seconds)
+    del vars(case.venue)["place"]
+    case.run(len(lost))
+    assert case.stops() == [(2, 90)]
+    assert len(lost) <= 9
+    if then == "restart":
+        case.restart()
+    for placement in lost if then == "all arrive" else ():
+        with suppress(RejectedError):
+            case.engine.submit([placement])
+    case.run(180, 3)
+    assert_logged(case)
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])

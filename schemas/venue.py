@@ -145,6 +145,8 @@ class OrderReport(Record, frozen=True, kw_only=True):
     """Of a resting stop. Without it, an edit of the trigger goes unnoticed."""
     is_inactive: bool = False
     """Whether the venue holds an open order back. It may still trade, or never."""
+    is_estimate: bool = False
+    """Whether `filled` of an ended order is the venue's best figure so far, which a later lookup may lower."""
 
 
 class Refusal(Record, frozen=True, kw_only=True):

@@ -163,7 +163,8 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     placed.order.is_put_off &= not placed.is_immediate
     if listed.filled > max(placed.reported, placed.booked):
         inst.doubt()
-    placed.reported, placed.unlisted_at = max(placed.reported, listed.filled), 0
+    placed.reported = max(placed.booked if listed.is_estimate else placed.reported, listed.filled)
+    placed.unlisted_at = 0
     is_young = state.now - placed.placement.send_by < NS_PER_MIN
     if listed.status == "open":
         signal(state, placed, "seen_open", listed.venue_order)
@@ -187,7 +188,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
             _fail(state, placed)
     reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
     signal(state, placed, "seen_ended", listed.venue_order, reason)
-    placed.find_at = NEVER
+    placed.find_at = state.again_at(placed.changed_at) if listed.is_estimate else NEVER
 
 
 def _report_inactive(state: State, order: Order) -> None:

@@ -25,6 +25,8 @@ DIGITS = 5
 """Significant digits of a price. Whole numbers may have more."""
 SLIPPAGE = Decimal("0.08")
 """Every order needs a limit. That of a market order or a stop is this far away, as on Hyperliquid's website."""
+LAG_MS = 15_000
+"""Time that the trades of an ended order get to be listed. After `IN_FLIGHT_S`, the executor reports them missing."""
 _ACT = "privatePostExchange"
 _PAGE = "startTime", "time", 500
 _LIMIT = {"limit": {"tif": "$time_in_force"}}
@@ -178,8 +180,11 @@ class HyperliquidVenue(TableVenue):
         # `sz` also shrinks with the position, so only trades show what has filled. A lookup is worth that request.
         rows = self._trades(instrument, int(order["timestamp"])) if "order" in row else ()
         sizes = {each["tid"]: exact(each["sz"]) for each in rows if each.get("oid") == order["oid"]}
-        is_behind = status == "filled" and not sizes
-        return report if is_behind else replace(report, filled=sum(sizes.values(), Decimal(0)))
+        listed = sum(sizes.values(), Decimal(0))
+        if report.status == "open" or (order.get("isTrigger") and status != "filled"):  # or it has never triggered
+            return replace(report, filled=listed)
+        may_lag = (status == "filled" and not sizes) or self._now_ms() < int(row["statusTimestamp"]) + LAG_MS
+        return replace(report, filled=report.filled if may_lag else listed, is_estimate=True)
 
     def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:
         if self._is_spot:

@@ -532,12 +532,13 @@ class Hyperliquid(OneMarket):
         o = self.engine.order(p["oid"]) if isinstance(p["oid"], int) else self.engine.find(p["oid"][2:])
         if o is None:
             return dict(status="unknownOid")
-        return dict(status="order", order=dict(order=self.row(o), status=o.status.replace("expired", "marginCanceled")))
+        status, at = o.status.replace("expired", "marginCanceled"), o.updated_at // NS_PER_MS
+        return dict(status="order", order=dict(order=self.row(o), status=status, statusTimestamp=at))
 
     def row(self, o: Order) -> Row:
         row: Row = dict(coin=self.coin, oid=o.number, cloid=f"0x{o.placement.id}", origSz=o.placement.quantity)
         trigger = o.placement.trigger_price
-        row |= dict(limitPx=o.placement.limit_price, isTrigger=bool(trigger), triggerPx=trigger or "0.0")
+        row |= dict(limitPx=o.placement.limit_price, isTrigger=o.awaits_trigger, triggerPx=trigger or "0.0")
         row |= dict(reduceOnly=o.placement.reduce_only, timestamp=o.at // NS_PER_MS)
         return row | dict(sz=o.left, side="AB"[o.placement.side == "buy"])
 

@@ -21,6 +21,7 @@ from quorum.connectors.venues.opening import ADAPTERS
 from quorum.schemas.errors import SecretError, UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.testkit.venue.dialects import Hyperliquid
 from quorum.testkit.venue.server import Response, ResponseError
 from tests.connectors.venues.rig import Rig, account_at
@@ -228,6 +229,7 @@ def test_what_hyperliquid_cuts_off_a_closing_order_has_not_filled() -> None:
         rig.engine.fill(rig.engine.orders[2], Decimal(1))
         assert rig.state(order) == ("open", 1)
         rig.venue.cancel(order, report.venue_order)
+        rig.wait(15)  # until then, more trades may be listed
         assert rig.state(order) == ("canceled", 1)
 
 
@@ -326,3 +328,29 @@ def test_an_exit_outlasts_a_trading_halt_at_alpaca() -> None:
         rig.dialect.submit = usual
         world.run(30, 3)
         assert [each.side for each in rig.engine.fills] == ["buy", "sell"]
+
+
+@pytest.mark.parametrize("how", ["cut", "in two trades", "in part"])
+def test_a_stop_whose_trades_hyperliquid_lists_late_is_neither_repeated_nor_missed(how: str) -> None:
+    with RIGS["hyperliquid"]() as rig:
+        world, engine = World(rig.engine, rig.venue, rig.wait), rig.engine
+        world.run(2)
+        world.want("long", max_quantity=Decimal(2), stop_price=4900.0)
+        world.run(3)
+        stop, usual = engine.orders[2], rig.dialect.row
+        if how == "cut":
+            engine.trade_manually(rig.instrument, "sell", Decimal(1))
+        else:
+            engine.fill(stop, Decimal(1))
+        if how == "in part":
+            engine.end(stop, "canceled")
+        else:
+            engine.fill(stop)
+            stop.status, rig.dialect.row = "filled", lambda order: usual(order) | {"sz": 0}
+        late = engine.fills.pop()
+        world.run(12)
+        engine.fills.append(late)
+        world.run(150, 5)
+        sent = [each.quantity for each in world.written(PlacementStarted)[2:]]
+        assert sent == ([1] if how == "in part" else [])
+        assert not world.written(DifferenceFound)

@@ -230,8 +230,8 @@ def _settle_small_lots(state: State, inst: InstrumentState, active: list[Cover])
     elif _is_dust(inst, held):
         if not inst.live:  # an entry may still make the position sellable
             _write_off(state, inst, order, held)
-    elif not any(each.is_reported for each in due):
-        order.is_reported = True
+    elif not any(each.is_reported_small for each in due):
+        order.is_reported_small = True
         least = plain(inst.market.min_quantity or inst.market.min_notional)
         text = f"the position of {plain(held)} has reached its {order.role}, but the venue's minimum order is {least}"
         report(state, Difference("stop", inst.market.instrument, text, CLOSE_BY_HAND))

@@ -193,8 +193,8 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
 
 def _report_inactive(state: State, order: Order) -> None:
     """Alert once if the venue holds back a closing order. A second one could reverse the position."""
-    if order.role != "entry" and not order.is_reported:
-        order.is_reported = True
+    if order.role != "entry" and not order.is_reported_inactive:
+        order.is_reported_inactive = True
         text, advice = f"the venue lists the {order.role} as inactive, so it may not trade", "Check it there now."
         report(state, Difference("stop", order.request.instrument, text, advice, halts=False))
 

@@ -96,7 +96,8 @@ class Order(Struct, eq=False):
     """Whether the venue keeps answering its tries to close at once as busy."""
     refused_cancel: str = ""
     """Reason of a cancel that waits, because this is the last stop of an open position."""
-    is_reported: bool = False
+    is_reported_small: bool = False
+    is_reported_inactive: bool = False
     """Whether the operator has been told that it cannot close its position: that is too small, or it is inactive."""
     unsought: list[str] = []
     """The series in which the venue may have an order with its next `unlogged_id`."""

@@ -151,3 +151,17 @@ def test_round_trips_that_the_first_live_days_loss_limit_allows(fee_in: str, lot
         case.buy("0.00016").want("flat")
         case.run(5)
     assert len(case.engine.fills) == 2 * trips
+
+
+def test_an_alert_about_an_inactive_stop_does_not_hide_that_the_rest_is_too_small() -> None:
+    case = Case("perpetual").buy("0.001")
+    listed = case.venue.open_orders
+    vars(case.venue)["open_orders"] = lambda key: [replace(each, is_inactive=True) for each in listed(key)]
+    case.run(15)
+    (stop,) = case.engine.open_orders()
+    case.engine.fill(stop, stop.left - Decimal("0.00009"))
+    case.engine.cancel(stop)
+    case.run(15)
+    case.move(48_900)
+    inactive, small = case.written(DifferenceFound)
+    assert ("inactive" in inactive.text, "minimum" in small.text) == (True, True)

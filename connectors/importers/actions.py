@@ -105,8 +105,10 @@ def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
     """Return whether payouts exceed a tenth of the price `before`, yet it never fell by a quarter of them.
 
     Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its closes by them.
+    It also misdates real ones by a day, so a fall by most of one in the bar before or after counts too.
     """
-    return (paid > before / 10) & (before - low < paid / 4)
+    falls = np.pad(before - low, 1)
+    return (paid > before / 10) & (falls[1:-1] < paid / 4) & (np.fmax(falls[:-2], falls[2:]) < paid * 0.75)
 
 
 def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:

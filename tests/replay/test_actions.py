@@ -537,3 +537,14 @@ def test_an_action_waits_for_the_delayed_bar_before_it(tmp_path: Path, told: str
     actions(tmp_path, (day, f"ACME,{told}"))
     summary = replayed(tmp_path)
     assert (*returns(summary), summary["metrics"]["max_drawdown_pct"], summary["metrics"]["fills"]) == (0, 0, 0, 1)
+
+
+@pytest.mark.parametrize("falls_on", [2, 4])
+@pytest.mark.parametrize(("after", "stated"), [(85, {"Dividends": on_day_3(15)}), (50, {})])
+def test_a_large_action_counts_if_the_price_shows_it_a_bar_apart(
+    tmp_path: Path, falls_on: int, after: int, stated: dict[str, Any]
+) -> None:
+    prices = [100] * falls_on + [after] * (6 - falls_on)
+    bars(tmp_path, prices, **(stated or {"Adj_Close": [each / 2 for each in prices[:3]] + prices[3:]}))
+    assert "contradicts" not in str((summary := replayed(tmp_path))["caveats"])
+    assert returns(summary)[0] == 0

@@ -115,9 +115,9 @@ class Venue:
         return candles_per_page(self._exchange, self.symbol)
 
     async def candles(self, timeframe: str, opened: int, until: int, step: int) -> list[Candle]:
-        """Return the candles that opened in [opened, until), in ms. Those that begin off the grid are joined."""
+        """Return the candles that opened in [opened, until), in ms. Those of another time zone are joined."""
         part, part_s = timeframe_within(self._exchange, self.symbol, step // 1000)
-        if 0 < part_s * 1000 < step:
+        if part and timeframe in traits_of(self._exchange).zoned:
             return joined_candles(await self.candles(part, opened, until, part_s * 1000), step)
         fetch = partial(self._request, self._exchange.fetch_ohlcv, self.symbol, timeframe)
         return await paged_candles(fetch, opened, until, step, self.page)

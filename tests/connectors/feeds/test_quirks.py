@@ -198,3 +198,13 @@ def test_the_past_of_a_perpetual_at_htx_is_requested_without_the_size_that_overr
     asyncio.run(Venue(venue, SYMBOL).candles("1h", MIDNIGHT, MIDNIGHT + HOUR, HOUR))
     assert f"from={MIDNIGHT // 1000}" in (url := venue.fetch.call_args.args[0])
     assert "size=" not in url
+
+
+def test_downloaded_bars_of_several_days_are_the_venues_own_as_in_its_feed() -> None:
+    async def candles(_: str, timeframe: str, *__: int) -> object:
+        return [[n * HOUR, 1, 1, 1, 1, 1] for n in range(24, 240, {"1d": 24, "3d": 72}[timeframe])]
+
+    venue = client("binanceusdm")
+    venue.fetch_ohlcv = candles
+    found = asyncio.run(Venue(venue, SYMBOL).candles("3d", 0, 144 * HOUR, 72 * HOUR))
+    assert [each[0] for each in found] == [24 * HOUR, 96 * HOUR]

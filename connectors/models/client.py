@@ -36,6 +36,7 @@ from quorum.connectors.models.provider import (
 )
 from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.verdicts import (
     NOTHING,
@@ -131,8 +132,8 @@ class ModelClient:
         self.parameters = parameters_sha256(settings)
         self._calls: Calls[Reply] = Calls()
         self._room = _Room(settings)
-        self._surcharge_usd = NOTHING
-        """Most that one call was charged above its price. Later calls reserve it too."""
+        self._surcharge_usd: dict[int, Decimal] = {}
+        """Most that one call was charged above its price, by day. Later calls of that day reserve it too."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         """Answer within `within_s` seconds. Raises only errors from `emit` or the budget, if they cannot persist an
@@ -238,7 +239,7 @@ class ModelClient:
             parameters_sha256=self.parameters,
             sent_sha256=sent_sha256(sent),
             worst_cost_usd=worst_cost(price, sent_bytes(sent), max(limit, self._room.most_billed))
-            + self._surcharge_usd,
+            + self._surcharge_usd.get(at // NS_PER_DAY, NOTHING),
         )
 
     def from_batch(
@@ -255,7 +256,9 @@ class ModelClient:
         cost = worst if min(prompt, said) < 0 else price.cost(prompt, said, reply.cached) if prompt + said else NOTHING
         self._room.most_billed = max(self._room.most_billed, said)
         if reply.charged_usd > cost:
-            cost, self._surcharge_usd = reply.charged_usd, max(self._surcharge_usd, reply.charged_usd - cost)
+            day = self._clock() // NS_PER_DAY
+            self._surcharge_usd = {day: max(self._surcharge_usd.get(day, NOTHING), reply.charged_usd - cost)}
+            cost = reply.charged_usd
         return Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
 
     def _send(self, send: Callable[[float], Reply], sent: str, within_s: float) -> Reply | CallError:

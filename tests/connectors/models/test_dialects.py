@@ -16,6 +16,7 @@ from quorum.connectors.models.chat import Chat, Function, Message, Offer
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import CallError, parameters_sha256, quotable
 from quorum.connectors.voters.protocol import Failure, Opinion
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -463,3 +464,13 @@ def test_a_router_s_higher_charge_is_booked_and_then_reserved(
     desk = desk_of(server, says(GOOD, **usage))
     assert desk.model_client.answer(question(), PATIENCE_S).cost_usd == usd
     assert desk.ask(PATIENCE_S).cost_usd <= desk.starts[0].worst_cost_usd
+
+
+def test_one_charge_above_the_daily_cap_blocks_only_its_day(server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.connectors.models.openai.ROUTER", server.url)
+    server.plays([says(GOOD, cost=6), VOTES])
+    desk, voted = Desk(settings_of(OPENAI, server), per_day_usd=Decimal(5)), []
+    for day in (20_000, 20_000, 20_001):
+        monkeypatch.setattr(desk.model_client, "_clock", lambda day=day: day * NS_PER_DAY)
+        voted.append(isinstance(desk.model_client.answer(question(), PATIENCE_S).said, Opinion))
+    assert voted == [True, False, True]

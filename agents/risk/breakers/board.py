@@ -147,7 +147,8 @@ def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
     is_same_day = breaker == "daily_loss" and risk.book.breakers.reset(breaker) == "cooldown"
     if is_same_day and view.loss_pct(DAY_START) > risk.loss_limits.daily_loss:
         last = now, view.loss_pct(DAY_START)
-    if last and (until := _until(risk, breaker, last[0])) > now:
+    limit = risk.book.breakers.limit(breaker)  # new settings may have raised or removed it
+    if last and limit is not None and last[1] > limit and (until := _until(risk, breaker, last[0])) > now:
         return _open(risk, event, replace(opened, until=until, last_breach=None), last[1])
     if opened.effect == "flat" and any(
         view.largest_quantity(k) and opened in view.constraints_on(k) for k in risk.index_of.values()

@@ -324,6 +324,15 @@ def test_a_lasting_breach_alerts_once_and_resets_a_cooldown_after_its_end() -> N
     assert only(BreakerReset, stage.emitted).observed_at == at(35)
 
 
+@pytest.mark.parametrize(("limit", "ends"), [(60, [12, 19]), (500, [12]), (None, [12])])
+def test_only_a_breach_of_the_present_limit_extends_a_breaker(limit: int | None, ends: list[int]) -> None:
+    stage = Stage(max_spread_bps=50)
+    stage.send(quote(2, 99.0, 100.0, 1), quote(9, 99.0, 100.0, 2))
+    stage.change(max_spread_bps=limit)
+    stage.send(clock(12))
+    assert [trip.until for trip in stage.trips()] == [*map(at, ends)]
+
+
 def test_a_cooldown_grants_no_second_daily_loss_but_a_new_drawdown() -> None:
     daily = staged("daily_loss", resets={"daily_loss": "cooldown"})
     drawdown = staged("drawdown", resets={"drawdown": "cooldown"})

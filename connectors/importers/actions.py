@@ -240,6 +240,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
     starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
     differs, is_stated = np.zeros(len(starts), np.bool_), ~np.isin(ratios, (0, 1))
+    is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
     if has_adjusted:
         falls, noise = _adjustments(close, shown["adjusted_close"])
         is_split, moves = np.abs(np.log(falls)) > log(LEAST_SPLIT), np.abs(falls - 1) > noise
@@ -260,10 +261,10 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
         for i in np.flatnonzero(is_split & (paid < close[:-1] / 10)).tolist() if "split" not in shown else ():
             ratios[i] = simplest(falls[i], noise[i])
     else:
-        is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
         falls = close[:-1] / (np.where(is_long, close[1:], bars["open"].to_numpy()[1:]) + paid)
     worth = paid + close[:-1] * (1 - 1 / np.where(ratios > 0, ratios, 1))  # an inferred split may be such a dividend
     unreal = ~is_stated & (close[:-1] > 0) & is_unreal(worth, close[:-1], bars["low"].to_numpy()[1:])
+    unreal &= ~is_long | (worth > close[:-1] / 3)  # a month's rise can hide less
     paid, ratios = np.where(unreal, 0, paid), np.where(unreal, 0, ratios)
     if times := [*compress(starts, differs | unreal)]:
         noted[key]["doubtful"] = times

@@ -458,6 +458,13 @@ def test_a_huge_dividend_that_the_price_does_not_show_is_not_paid(tmp_path: Path
     assert "contradicts" in str(summary["caveats"])
 
 
+@pytest.mark.parametrize(("paid", "is_doubted"), [(12, False), (60, True)])
+def test_a_rise_within_a_long_bar_may_hide_a_large_dividend(tmp_path: Path, paid: int, is_doubted: bool) -> None:
+    rows = map("{},100,115,99,100,9,{}\n".format, DAYS[::5], on_day_3(paid))
+    report = import_text(tmp_path, STOCK, "date,open,high,low,close,volume,dividend\n" + "".join(rows))
+    assert ("contradicts" in report) == is_doubted
+
+
 def test_a_dividend_per_old_share_follows_the_split_of_its_day(tmp_path: Path) -> None:
     bars(tmp_path, [100] * 3 + [98] * 3, Adj_Close=[98] * 6, Dividends=on_day_3(10), Stock_Splits=on_day_3(5))
     summary = replayed(tmp_path)

@@ -106,6 +106,8 @@ def _tighten(strategy: Strategy, current: OpenPosition) -> None:
     position, price = current.position, float(current.price)
     for move in _moves(strategy, current):
         if isinstance(move, Tighten) and price >= float(move.at_or_above) and move.stop > position.stop:
+            if position.side < 0 and move.stop > ZERO > current.price:
+                raise ValueError(f"an exit moves a short's stop to {move.stop}; multiply prices by the position's side")
             position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, _kind(move)
 
 
@@ -439,7 +441,7 @@ def _close_leftover(strategy: Strategy, cause: Event, position: ManagedPosition)
         return ()
     position.pauses["leftover"] = cause.observed_at + strategy.view.bar_ns
     reason, kind = "the rest of its position was stopped or closed", "early_exit" if strategy.runner else None
-    return _resize(strategy, cause, position, ZERO, reason, exit_kind=kind)  # as after its stop, a rule may enter again
+    return _resize(strategy, cause, position, ZERO, reason, exit_kind=kind)  # without a lock: the rule may enter again
 
 
 def _reset_due(strategy: Strategy, cause: Event) -> None:

@@ -59,8 +59,8 @@ class OpenPosition(NamedTuple):
         return -distance if count < 0 else distance
 
     def after_gain(self, count: float) -> Decimal:
-        """Return the price at which the position has gained this many ATRs."""
-        return self.position.first_price + self.atrs(count) if self.position.atr else NO_PRICE
+        """Return the price at which the position has gained this many ATRs. Without an ATR, it is out of reach."""
+        return self.position.first_price + self.atrs(count) if self.position.atr else NO_PRICE.copy_sign(exact(count))
 
     def on_tick(self, stop: Decimal) -> Decimal:
         """Round a stop to a tick, away from the market."""

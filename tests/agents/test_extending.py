@@ -8,6 +8,7 @@ import re
 import shutil
 import subprocess
 import sys
+from decimal import Decimal
 from pathlib import Path
 from textwrap import indent
 
@@ -16,6 +17,8 @@ import pytest
 from deploy.reference import documents
 from quorum.agents.common.frame import Frame
 from quorum.agents.risk.breakers.board import breach
+from quorum.agents.strategy import exits as managing
+from quorum.agents.strategy.moves import ANY_PRICE, Tighten
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError
@@ -46,6 +49,12 @@ def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) ->
     script += "; use_the_exit_with_state()"
     environment = os.environ | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}", "QUORUM_KERNELS": "interpreted"}
     subprocess.run([sys.executable, "-c", script], cwd=tmp_path, env=environment, check=True)
+
+
+def test_an_exit_that_forgets_the_sign_of_a_shorts_stop_sends_no_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(vars(managing)["_FUNCTIONS"], "trail_atr", lambda *_: [Tighten(ANY_PRICE, Decimal(105))])
+    with pytest.raises(ValueError, match="105"):
+        Position({"trail_atr": 5}, "SELL").trade_at(99)
 
 
 def use_the_breaker() -> None:

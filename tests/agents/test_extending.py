@@ -21,7 +21,7 @@ from quorum.agents.strategy import exits as managing
 from quorum.agents.strategy.moves import ANY_PRICE, Tighten
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from tests.agents.answers import filled, proposal
@@ -53,7 +53,7 @@ def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) ->
 
 def test_an_exit_that_forgets_the_sign_of_a_shorts_stop_sends_no_order(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(vars(managing)["_FUNCTIONS"], "trail_atr", lambda *_: [Tighten(ANY_PRICE, Decimal(105))])
-    with pytest.raises(ValueError, match="105"):
+    with pytest.raises(StoppedError, match="stop to 105"):
         Position({"trail_atr": 5}, "SELL").trade_at(99)
 
 

@@ -4,7 +4,7 @@ The orders that may trade do not add up to more than the position. An order ther
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
 moves or is attached, for an order that may be lost, and when the venue keeps failing to cancel the stop or to take the
-exit. Where orders lock the balance or the position, that does the same for an order that may be lost or is put off.
+exit. Where orders lock the balance or the position, that does the same for an order that may be lost.
 
 So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
 immediate-or-cancel order whenever the price is at its limit.
@@ -51,6 +51,8 @@ NOTABLE_DUST = Decimal("0.01")
 """Share of the account's largest order from which dust raises an alert."""
 MAX_CANCELS = 5
 """Number of cancels without effect after which a position is closed although its reduce-only stop still rests."""
+MAX_LOOKS = 5
+"""Number of tries after which an exit beside its stop reads no trades first: that may use up a rate limit."""
 FRESH_NS = NS_PER_S
 """Age up to which a read shows that two closing orders may overlap."""
 MIN_GROWTH = Decimal("0.1")
@@ -361,7 +363,8 @@ def _close(state: State, inst: InstrumentState, closer: Order | None, quantity: 
             yield from _resend(state, inst, placed)
     if closer and quantity and _has_room(inst, closer, quantity):
         task = Task(Rank.PROTECT, [_at_once(closer, quantity)], _blocked_until(inst))
-        overlaps = _spares_stops(inst, closer) or any(_may_overlap(inst, order) for order in inst.lost_closers)
+        overlaps = any(_may_overlap(inst, order) for order in inst.lost_closers)
+        overlaps |= _may_overlap(inst, closer) and closer.unplaced < MAX_LOOKS
         yield from _after_a_look(state, inst, task) if overlaps else [task]
 
 
@@ -447,24 +450,9 @@ def _is_pinned(inst: InstrumentState) -> bool:
 
 def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> bool:
     """Return whether a stop or target must leave before `closer` is sent."""
-    if closer is None or _may_overlap(inst, closer) or _spares_stops(inst, closer):
+    if closer is None or _may_overlap(inst, closer):
         return False
     return closer.role == "exit" or closer.lot == resting.lot
-
-
-def _spares_stops(inst: InstrumentState, closer: Order) -> bool:
-    """Return whether the stops stay beside a closing order that the venue keeps putting off.
-
-    Where they lock the position, the order only asks whether the venue is still busy: any other refusal ends this.
-    """
-    if not (closer.is_put_off and inst.takes_unlogged_stops) or inst.unbooked or inst.shortfall:
-        return False
-    held = abs(inst.position)
-    if inst.market.kind == "spot" and (_tradable(inst, abs(inst.held - held)) or not _tradable(inst, held)):
-        return False
-    others = [placed for placed in inst.live.values() if not (placed.order is closer and placed.is_immediate)]
-    spares_no_lot = len(inst.lots) == 1 or (closer.role == "exit" and closer.left >= held)
-    return spares_no_lot and bool(others) and all(p.is_steady and p.placement.trigger_price for p in others)
 
 
 def _may_overlap(inst: InstrumentState, order: Order) -> bool:
@@ -486,7 +474,7 @@ def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
     if quantity > _free(inst, side):
         in_the_way += [placed for placed in _closing(inst, side) if placed.order.is_limit_exit]
     if not in_the_way:
-        return quantity <= _free(inst, side) or _may_overlap(inst, closer) or _spares_stops(inst, closer)
+        return quantity <= _free(inst, side) or _may_overlap(inst, closer)
     spares_no_lot = closer.role == "exit" or inst.closable(side) - quantity < inst.market.lot_size
     is_stuck = all(p.may_be_lost or (p.status == "canceling" and p.cancels >= MAX_CANCELS) for p in in_the_way)
     is_harmless = inst.is_guarded or (inst.may_repeat_stop and all(placed.may_be_lost for placed in in_the_way))

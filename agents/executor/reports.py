@@ -160,7 +160,6 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         return
     _compare_terms(state, inst, placed, listed)
     accept(state, placed.order, listed.venue_order)
-    placed.order.is_put_off &= not placed.is_immediate
     if listed.filled > max(placed.reported, placed.booked):
         inst.doubt()
     placed.reported = max(placed.booked if listed.is_estimate else placed.reported, listed.filled)
@@ -257,8 +256,6 @@ def _retry_close(state: State, inst: InstrumentState, placed: Placed, refusal: R
         _defer(placed, state.now + RECONCILE_NS)
     elif inst.lost_closers or (refusal.kind == "funds" and may_be_locked):
         _defer(placed, state.now + WATCH_NS)  # an order that does not show yet may have closed or locked the position
-    elif order.is_put_off and placed.is_immediate:
-        order.is_put_off = False  # the venue is back, and the stop may have to make room
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not (order.is_triggered or state.cut_off_at):
@@ -269,7 +266,6 @@ def _retry_close(state: State, inst: InstrumentState, placed: Placed, refusal: R
 
 def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
     """Wait for a busy venue. If that lasts, check once whether it has suspended the market."""
-    placed.order.is_put_off |= placed.is_immediate and placed.order.unplaced >= MAX_LOST
     if placed.order.unplaced == MAX_FAILURES:
         state.recheck_markets(POLL_NS)
     _give_way(inst, placed, state.now + min(placed.order.unplaced * NS_PER_S, POLL_NS))

@@ -92,8 +92,6 @@ class Order(Struct, eq=False):
     """Since when the price has been beyond the trigger, or an exit's limit; 0 if it is not."""
     rest_at: int = 0
     """When a triggered stop may next try to rest. `retry_at` times its market order, so neither delays the other."""
-    is_put_off: bool = False
-    """Whether the venue keeps answering its tries to close at once as busy."""
     refused_cancel: str = ""
     """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported_small: bool = False

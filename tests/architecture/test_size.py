@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_710,
+    "agents": 27_700,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_880,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_720,
     "streams": 18_970,
     "testkit": 6_520,
-    "tests": 106_990,
+    "tests": 107_010,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

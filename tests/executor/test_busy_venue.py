@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from contextlib import suppress
 from decimal import Decimal
+from typing import Any, get_args
 
 import pytest
 
 from quorum.testkit.venue.engine import RejectedError
+from quorum.testkit.venue.faults import Call, FaultError
 from tests.agents.builders import BTC
 from tests.executor.test_duties import Case
 from tests.executor.test_triggered_stops import fail, kinds, seconds_with_stop
 from tests.executor.test_without_log import assert_logged
 
 D = Decimal
-roles = pytest.mark.parametrize("role", ["exit", "target"])
 
 
 def close(case: Case, role: str) -> None:
@@ -28,35 +29,12 @@ def assert_closes(case: Case, left: int = 0) -> None:
     assert (case.held(), case.stops(), case.last("close")) == (D(left), [], "OrderFilled")
 
 
-@roles
-@pytest.mark.parametrize("kind", ["spot", "perpetual"])
-def test_a_stop_outlasts_a_busy_venue_that_goes_on_to_take_only_cancels(kind: str, role: str) -> None:
-    case = Case(kind).long()
-    fail(case, "busy")
-    close(case, role)
-    case.run(30)
-    fail(case, "busy", "stop")
-    assert seconds_with_stop(case, 60) == 60
-    assert_closes(case)
-
-
-@roles
-@pytest.mark.parametrize("kind", ["spot", "margin"])
-def test_a_stop_that_locks_the_position_makes_room_only_twice(kind: str, role: str) -> None:
-    case = Case(kind).able(locks_position=kind == "margin").long()
-    case.run(60, 10)
-    fail(case, "busy")
-    close(case, role)
-    assert seconds_with_stop(case, 200) == 200
-    assert len(case.engine.orders) == 4
-    assert_closes(case)
-
-
-@pytest.mark.parametrize(("kind", "coins"), [("margin", 0), ("spot", 5)])
-def test_a_stop_that_could_trade_beside_the_exit_leaves_and_returns_at_once(kind: str, coins: int) -> None:
+@pytest.mark.parametrize(("kind", "coins"), [("margin", 0), ("spot", 0), ("spot", 5)])
+@pytest.mark.parametrize("role", ["exit", "target"])
+def test_a_stop_that_makes_room_returns_at_once(kind: str, coins: int, role: str) -> None:
     case = Case(kind, coins, other_holdings={BTC: D(coins)}).long()
     tries = fail(case, "busy")
-    close(case, "exit")
+    close(case, role)
     assert seconds_with_stop(case, 200) == 200
     assert sum(each.status == "canceled" for each in case.engine.orders.values()) == len(tries)
     assert_closes(case, coins)
@@ -97,3 +75,41 @@ def test_a_stop_rests_soon_after_an_overload_and_the_lost_ones_do_no_harm(kind: 
     case.run(180, 3)
     assert_logged(case)
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
+
+
+def put_off(kind: str) -> Case:
+    case = Case(kind).long()
+    case.run(60, 10)
+    fail(case, "busy")
+    close(case, "exit")
+    case.run(5)
+    del vars(case.venue)["place"]
+    return case
+
+
+def ration(case: Case, *calls: str) -> None:
+    """Have the venue serve one of these calls per second."""
+
+    def rationed(call: Any, action: Any) -> Any:
+        if call in calls:
+            if case.engine.clock() in served:
+                raise FaultError("rate_limit")
+            served.add(case.engine.clock())
+        return run(call, action)
+
+    run, served = case.faults.run, set[int]()
+    vars(case.faults)["run"] = rationed
+
+
+def test_a_returning_stop_does_not_use_up_the_rate_limit() -> None:
+    case = put_off("spot")
+    ration(case, "place")
+    case.run(20)
+    assert (case.held(), case.stops()) == (D(0), [])
+
+
+def test_reads_before_a_reduce_only_exit_do_not_use_up_the_rate_limit() -> None:
+    case = put_off("perpetual")
+    ration(case, *set(get_args(Call)) - {"public"})
+    case.run(60)
+    assert (case.held(), case.stops()) == (D(0), [])

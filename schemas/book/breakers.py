@@ -50,7 +50,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         Percent | None, BreakerRow("rolling_loss", " %", "book", "fills", action="alert", reset="day_end")
     ] = None
     """Maximum loss from the highest equity of the last 24 hours, in percent."""
-    max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book", "streaks")] = None
+    max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
     """Number of losing trades in a row that trips the breaker."""
     flash_move_pct: Annotated[Percent | None, BreakerRow("flash_move", " %", "instrument")] = None
     """Maximum price move from one bar's close to the next, in percent."""
@@ -65,7 +65,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     when it was sent."""
     max_rejected_orders_pct: Annotated[Rate | None, BreakerRow("rejected_orders", " %", "book", "rates")] = None
     """Maximum share of rejected orders among the last `rate_window`, in percent."""
-    max_failed_votes: Annotated[Count | None, BreakerRow("model_outage", "", "book", "streaks")] = None
+    max_failed_votes: Annotated[Count | None, BreakerRow("model_outage", "", "book")] = None
     """Number of consecutive questions without a usable answer that trips the breaker."""
     max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book", "rates")] = None
     """Maximum share of failed verdicts among the last `rate_window`, in percent."""

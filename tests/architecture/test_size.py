@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_700,
+    "agents": 27_690,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_880,

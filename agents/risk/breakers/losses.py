@@ -1,6 +1,7 @@
-"""Trips the breakers on drawdown, daily loss and flash moves.
+"""Trips the breakers on drawdown, daily loss, flash moves, and losing trades or failed votes in a row.
 
-The scan checks equity at every price and moves at every closed bar. Another flash move extends its breaker.
+The scan checks equity at every price and moves at every closed bar. Another flash move, losing streak or model outage
+extends its breaker.
 """
 
 from __future__ import annotations
@@ -8,14 +9,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from quorum.agents.common.limits import are_all_priced, fall_pct, latest
-from quorum.agents.common.money import subtract
+from quorum.agents.common.money import ZERO, subtract
 from quorum.agents.common.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, HIGHEST, RETURN
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import trip, update_deadlines
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached
 
 
 def adapt(risk: Risk, before: Book) -> None:
@@ -74,3 +77,24 @@ def _trip_losses(risk: Risk, event: Event, bits: int, equity: float) -> Iterator
     if bits & DAILY_LOSS:
         state.is_new_day = False
         yield from trip(risk, event, "daily_loss", fall_pct(equity, float(state.marks[DAY_START])))
+
+
+def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
+    """Count consecutive losing trades, after fees. A trade ends when its position is closed or reversed."""
+    pnl = risk.view.portfolio.trade_pnl
+    return () if pnl is None else _count(risk, event, "losing_streak", is_bad=pnl < ZERO)
+
+
+def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[Event]:
+    """Count consecutive questions without a usable answer. A disagreement or an abstention is an answer."""
+    is_bad = type(event) is ConsensusFailed and event.reason == "no_quorum"
+    return _count(risk, event, "model_outage", is_bad=is_bad)
+
+
+def _count(risk: Risk, event: Event, breaker: Breaker, *, is_bad: bool) -> Iterable[Event]:
+    """Extend or end a streak. One that reaches its limit trips the breaker and starts again."""
+    streaks = risk.state.breakers.streaks
+    streaks[breaker] = streaks.get(breaker, 0) + 1 if is_bad else 0
+    if is_bad and (limit := risk.book.breakers.limit(breaker)) and streaks[breaker] >= limit:
+        return trip(risk, event, breaker, streaks.pop(breaker))
+    return ()

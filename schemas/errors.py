@@ -120,6 +120,10 @@ class BlockedError(KafkaError):
     """A partition has records and delivers none, although the broker answers."""
 
 
+class RecreatedError(KafkaError):
+    """A topic was deleted and created again while it was being read, so the reader's offsets mean nothing."""
+
+
 class UnconfirmedError(KafkaError):
     """The broker has neither confirmed nor rejected a record, so it may have arrived."""
 

@@ -10,7 +10,7 @@ from zlib import crc32
 from confluent_kafka import KafkaException, Message
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
-from quorum.schemas.errors import KafkaError, UnconfirmedError
+from quorum.schemas.errors import KafkaError, RecreatedError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TOPIC_OF
 from quorum.streams.desk.snapshots import restore
@@ -169,7 +169,9 @@ class KafkaTail:
             self._reader = Reader(self._kafka, self._next, group="registry", reset="earliest", finds_ends=True)
         try:
             records = self._reader.poll(wait_s, 1_000)
-        except KafkaError:
+        except KafkaError as error:
+            if isinstance(error, RecreatedError):
+                self._next = dict.fromkeys(self._next, 0)
             self.close()  # the next reader repeats the records that came with the error
             raise
         self._next = dict(self._reader.offsets)

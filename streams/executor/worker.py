@@ -9,14 +9,13 @@ from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.errors import ReplacedError
+from quorum.schemas.errors import RecreatedError, ReplacedError
 from quorum.schemas.events.control import Command
 from quorum.schemas.topics import CONTROL
 from quorum.streams.executor.executing import Executing, halt_of
 from quorum.streams.executor.topics import FencedLog, newest_report
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka.admin import deployment
-from quorum.streams.kafka.cluster import TopicWatch
 from quorum.streams.kafka.reading import Reader, bounds, newest_progress, offset_at, read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -40,11 +39,13 @@ class Halts:
         """Commands from before the start. The first poll must have them, or an entry could be sent before."""
         start = (self._waiting[-1].offset() or 0) + 1 if self._waiting else start
         self._reader = Reader(kafka, {(CONTROL, 0): start}, reset="earliest")
-        self._kafka, self._topic = kafka, TopicWatch(kafka, CONTROL)
+        self._kafka = kafka
 
     def poll(self, book: Book, now: int) -> Iterator[Halt]:
         """Yield the new halts that the book's desk would obey. Never waits."""
-        if self._topic.is_new(now):
+        try:
+            self._reader.watch.check()
+        except RecreatedError:
             self._reader.close()
             self._reader = Reader(self._kafka, {(CONTROL, 0): 0}, reset="earliest")
         messages, self._waiting = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0), []
@@ -56,7 +57,6 @@ class Halts:
                 yield halt
 
     def close(self) -> None:
-        self._topic.close()
         self._reader.close()
 
 

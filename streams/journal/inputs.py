@@ -110,13 +110,14 @@ class Inputs:
             name = kafka.name(topic)
             self._sources[name, n] = _Source(TopicPartition(name, n, at), topic, at, high, at)
         settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}
-        self._consumer = Reader(kafka, group="sequencer-inputs", finds_ends=True, **settings).client
-        self._consumer.assign([source.at for source in self._sources.values()])
+        starts = dict(zip(self.places, self.position, strict=True))
+        self._reader = Reader(kafka, starts, group="sequencer-inputs", finds_ends=True, **settings)
+        self._consumer = self._reader.client
         self._update_incomplete()
 
     def close(self) -> None:
         """Disconnect."""
-        self._consumer.close()
+        self._reader.close()
 
     @property
     def position(self) -> Position:
@@ -180,6 +181,7 @@ class Inputs:
         return [(record, head) for _, record, head, _ in popped]
 
     def _read(self, wait_s: float) -> None:
+        self._reader.watch.check()
         messages = self._consumer.consume(MAX_RECORDS, 0)
         if not messages and wait_s and (first := self._consumer.poll(wait_s)) is not None:
             messages = [first, *self._consumer.consume(MAX_RECORDS - 1, 0)]

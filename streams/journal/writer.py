@@ -7,7 +7,7 @@ input is lost or processed twice. Transactional ids fence off a writer that was 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from logging import getLogger
 from math import inf
@@ -18,13 +18,14 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BlockedError
+from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
+from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.journal.entries import Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.journal.landmarks import Landmarks, advanced, pinned
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, read_back
+from quorum.streams.kafka.reading import Reader, await_commits, backwards, bounds, newest_position, offset_at, read_back
 from quorum.streams.kafka.records import JournalRecord, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -116,6 +117,24 @@ class Journal(Entries):
                 if any(is_missed(read_own(each, Event)) for each in records):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
                     offsets[str(n)] = 0
+
+    def rewind_to_missed_halt(self, books: Collection[str], recalled: Iterable[str]) -> None:
+        """Go back to a pause or a kill that lies before our offset, because `control` was replaced and has grown again.
+
+        This passes only records that were written after the journal's last entry, so no older command is repeated.
+        """
+        at = self.offsets.get(CONTROL, {}).get("0")
+        if not (at and self.last) or at > bounds(self._kafka, CONTROL, 0)[1]:  # `Inputs` reads a shorter topic anew
+            return
+        since_ms, known = max(self.last.values()) // NS_PER_MS, set(recalled)
+        start = offset_at(self._kafka, CONTROL, 0, since_ms)
+        with suppress(BlockedError):  # `Inputs` reports it
+            for record in reversed([*read_back(self._kafka, CONTROL, 0, start, at)]):
+                command = read_own(record, Command)
+                if record.timestamp()[1] < since_ms or (command and identity_of(CONTROL, "", command.id) in known):
+                    break
+                if isinstance(command, BookPaused | KillSwitchPulled) and command.key in books:
+                    self.offsets[CONTROL]["0"] = record.offset() or 0
 
     def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
         """Note a book's newest record in this partition of `fills`. That of a book that has moved has no `offset`."""

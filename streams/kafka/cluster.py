@@ -11,10 +11,9 @@ from typing import Any, TypeVar
 
 from confluent_kafka import KafkaError as ClientError
 from confluent_kafka import KafkaException, TopicCollection
-from confluent_kafka.admin import AdminClient, ClusterMetadata
+from confluent_kafka.admin import AdminClient, ClusterMetadata, TopicDescription
 
-from quorum.schemas.base import NS_PER_S
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import KafkaError, RecreatedError
 from quorum.schemas.topics import TOPICS, Topic
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 
@@ -24,6 +23,7 @@ ABSENT_TIMEOUT_S = 2.0
 """Short, because a failed part waits this long for its restart if no broker answers."""
 CHANGE_TIMEOUT_S = 60.0
 PAUSE_S = 0.1
+WATCH_EVERY_S = 2.0
 NO_TOPIC = (ClientError.UNKNOWN_TOPIC_OR_PART, ClientError._UNKNOWN_TOPIC, ClientError._UNKNOWN_PARTITION)  # noqa: SLF001
 """Errors by which a consumer or a producer reports a topic that does not exist."""
 HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
@@ -137,32 +137,47 @@ class Cluster:
 
 
 class TopicWatch:
-    """Notices by its id that a topic was deleted and created again.
+    """Notices by their ids that topics were deleted and created again.
 
     A consumer may not: if the old topic ever changed its leader, it gets neither records nor an error from the new one.
+    The watch connects after `WATCH_EVERY_S`, so a short read costs nothing.
     """
 
-    def __init__(self, kafka: Kafka, topic: str) -> None:
-        self._cluster, self._topics = Cluster(kafka), TopicCollection([kafka.name(topic)])
-        self._id, self._due = "", 0
-        self._ask()
+    def __init__(self, kafka: Kafka) -> None:
+        self._kafka, self._due_at = kafka, time.monotonic() + WATCH_EVERY_S
+        self._admin: AdminClient | None = None
+        self._answers: dict[str, Future[TopicDescription]] = {}
+        self.topics: set[str] = set()
+        """The topics to watch, without the namespace."""
+        self.ids: dict[str, str] = {}
+        """The first id seen under each name on the cluster; empty if the topic was already gone."""
 
-    def _ask(self) -> None:
-        self._answers = self._cluster.admin.describe_topics(self._topics, request_timeout=DESCRIBE_TIMEOUT_S).values()
+    def check(self) -> None:
+        """Raise RecreatedError once a topic has a new id. Never waits."""
+        if self._answers:
+            if all(each.done() for each in self._answers.values()):
+                self._compare()
+                self._answers = {}
+        elif self.topics and time.monotonic() >= self._due_at:
+            self._due_at = time.monotonic() + WATCH_EVERY_S
+            if self._admin is None:
+                self._admin = AdminClient(self._kafka.client() | {"log_level": 0})
+            self._admin.poll(0)  # drops connection errors, which the consumer reports
+            names = TopicCollection([*map(self._kafka.name, self.topics)])
+            self._answers = self._admin.describe_topics(names, request_timeout=DESCRIBE_TIMEOUT_S)
 
-    def is_new(self, now: int) -> bool:
-        """Return True once after each change of the id. Never waits, and asks the cluster every 2 s."""
-        if now < self._due or not all(each.done() for each in self._answers):
-            return False
-        before, self._due = self._id, now + 2 * NS_PER_S
-        self._id = next((str(each.result().topic_id) for each in self._answers if not each.exception()), before)
-        self._cluster.admin.poll(0)
-        self._ask()
-        return before not in ("", self._id)
+    def _compare(self) -> None:
+        for name, answer in self._answers.items():
+            if (error := answer.exception()) is None:
+                found = str(answer.result().topic_id)
+                if self.ids.setdefault(name, found) != found:
+                    raise RecreatedError(f"topic {name} was deleted and created again; see docs/runbook/lost-topic.md")
+            elif isinstance(error, KafkaException) and error.args[0].code() == ABSENT:
+                self.ids.setdefault(name, "")
 
     def close(self) -> None:
-        """Destroy the client in this thread, before a traceback can tie it into a cycle."""
-        del self._cluster
+        """Destroy the client in this thread, before a traceback can tie it into a cycle (see `Cluster`)."""
+        self._admin = None
 
 
 def no_topic(kafka: Kafka, names: Iterable[str]) -> str:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
 from logging import getLogger
 from typing import Any, Self, TypeVar, cast
@@ -15,7 +15,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
-from quorum.streams.kafka.cluster import once_led, wait_until
+from quorum.streams.kafka.cluster import TopicWatch, once_led, wait_until
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -67,6 +67,8 @@ class Reader:
         settings |= {"auto_offset_reset": reset, "enable_partition_eof": finds_ends}
         self.client = Consumer(config | {name.replace("_", "."): value for name, value in settings.items()})
         """For what only one role does, such as pausing partitions or committing offsets."""
+        self.watch = TopicWatch(kafka)
+        """Whoever reads from `client` directly has to call its `check`."""
         self.offsets: dict[Place, int] = {}
         """Next offset of each partition. With `finds_ends`, it also passes the transaction markers at the end."""
         self.at_end: set[Place] = set()
@@ -82,15 +84,23 @@ class Reader:
 
     def close(self) -> None:
         """Disconnect."""
+        self.watch.close()
         self.client.close()
 
     def assign(self, starts: Mapping[Place, int]) -> None:
         """Read these partitions too, from these offsets on."""
         self.offsets |= starts
+        self.watch.topics.update(topic for topic, _ in starts)
         self.client.incremental_assign(self._partitions(starts))
+
+    def subscribe(self, topics: Collection[str], **callbacks: Callable[[Consumer, list[TopicPartition]], None]) -> None:
+        """Share the partitions of these topics with the group. `callbacks` are the client's, such as `on_assign`."""
+        self.watch.topics.update(topics)
+        self.client.subscribe([*map(self._kafka.name, topics)], **callbacks)
 
     def poll(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
         """Return the next records as soon as there is one, or none after `wait_s`. Raises as `gather` does."""
+        self.watch.check()
         first = self.client.poll(wait_s)
         return (
             [] if first is None else self._records([first, *(self.client.consume(limit - 1, 0) if limit > 1 else ())])
@@ -100,7 +110,9 @@ class Reader:
         """Return the records that arrive within `wait_s`, or sooner if there are `limit`.
 
         Raises KafkaError if the client reports an error. The records that came with it are lost to this reader.
+        Raises RecreatedError if a topic was replaced; only a new reader can read that.
         """
+        self.watch.check()
         return self._records(self.client.consume(limit, wait_s))
 
     def read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:

@@ -81,13 +81,15 @@ class Archiver(Part):
         """
         self._health.probe(ARCHIVER_GROUP, lambda: "" if self._archivers else "no partition is assigned")
         self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix=ARCHIVER_GROUP)
-        self._consumer = Reader(self._kafka, group=ARCHIVER_GROUP, member=self._worker, finds_ends=True).client
-        self._consumer.subscribe(
-            list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
+        reader = Reader(self._kafka, group=ARCHIVER_GROUP, member=self._worker, finds_ends=True)
+        self._consumer = reader.client
+        reader.subscribe(
+            self._topics.values(), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
         )
         try:
             while True:
                 yield 0
+                reader.watch.check()
                 messages = self._consumer.consume(MAX_MESSAGES, POLL_S)
                 now = time.monotonic()
                 for place, batch in _by_place(messages):
@@ -100,7 +102,7 @@ class Archiver(Part):
         finally:
             self._pool.shutdown(wait=False, cancel_futures=True)
             self._release(list(self._archivers))
-            self._consumer.close()
+            reader.close()
 
     # Input from Kafka
 

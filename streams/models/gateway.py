@@ -135,10 +135,7 @@ class Gateway(Part):
         """
         self._publisher = Publisher(self._kafka)
         self._reader = Reader(self._kafka, group=GROUP, member=self._worker, reset="earliest")
-        topic = self._kafka.name(REQUESTS)
-        self._reader.client.subscribe(
-            [topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost
-        )
+        self._reader.subscribe([REQUESTS], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost)
         try:
             with until_stopped():
                 while True:

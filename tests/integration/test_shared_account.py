@@ -3,16 +3,13 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 
 import pytest
-from confluent_kafka.admin import AdminClient
 from msgspec.structs import replace
 
-from deploy.kafka.broker import Broker
 from quorum.agents.executor.messages import Halt, Kill
 from quorum.cli.cluster import NOT_YET
 from quorum.schemas.base import NS_PER_MIN
@@ -23,12 +20,11 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
 from quorum.streams.executor.topics import history
 from quorum.streams.executor.worker import Halts
-from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.venues.rig import SPOT
 from tests.integration.venues import trading
-from tests.patience import PATIENCE_S, wait_for
+from tests.patience import PATIENCE_S
 from tests.streams.accounts import REAL_BOOK
 
 BTC, SOL = SPOT.instrument, "SOL/USDT@test"
@@ -99,26 +95,3 @@ def test_a_restarted_executor_leaves_a_kill_to_a_desk_that_has_passed_it(kafka: 
     publisher.send(JournalProcessed(id="p", key="real", book="real", seq=9, occurred_at=passed, observed_at=passed))
     publisher.confirm()
     assert first_kills(kafka, book, now) == [Kill(now - NS_PER_MIN)]
-
-
-@pytest.mark.nightly
-def test_the_executor_obeys_a_kill_on_a_topic_that_was_created_anew(make_broker: Callable[..., Broker]) -> None:
-    broker = make_broker()
-    kafka = Kafka(bootstrap=broker.bootstrap)
-    create_topics(kafka)
-    broker.kill()
-    broker.start()  # this raises the leader's epoch above that of a new topic
-    book, admin, topic = parse_book(REAL_BOOK), AdminClient(kafka.client()), kafka.name("control")
-
-    def kill() -> None:
-        publisher, at = Publisher(kafka), time.time_ns()
-        publisher.send(KillSwitchPulled(id=str(at), key="real", occurred_at=at, observed_at=at, operator="ann"))
-        publisher.confirm()
-        wait_for(lambda: Kill(at) in list(halts.poll(book, time.time_ns())))
-
-    with closing(Halts(kafka, book.name)) as halts:
-        kill()
-        admin.delete_topics([topic])[topic].result()
-        wait_for(lambda: topic not in admin.list_topics(timeout=PATIENCE_S).topics)
-        create_topics(kafka)
-        kill()

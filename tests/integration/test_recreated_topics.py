@@ -1,0 +1,104 @@
+"""A topic is deleted and created again under its readers. Kafka's client may then deliver nothing, and say nothing."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import closing
+
+import pytest
+
+from deploy.kafka.broker import Broker
+from quorum.agents.executor.messages import Kill
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import KafkaError, RecreatedError
+from quorum.schemas.events.control import BookPaused, BookResumed, Command, KillSwitchPulled
+from quorum.schemas.topics import CONTROL
+from quorum.streams.executor.worker import Halts
+from quorum.streams.journal.inputs import Inputs
+from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.sequencer import COMMANDS
+from quorum.streams.journal.writer import Journal
+from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.reading import Reader
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog, KafkaTail
+from tests.integration.test_executor import recreate_topic
+from tests.integration.test_sequencer import ALPHA, entries, is_ticking, send, sequencing
+from tests.patience import wait_for
+
+
+def command(id: str, kind: type[Command] = KillSwitchPulled, age_s: int = 0, book: str = ALPHA.name) -> Command:
+    at = time.time_ns() - age_s * NS_PER_S
+    return kind(id=id, key=book, occurred_at=at, observed_at=at, operator="ann")
+
+
+def await_ids(reader: Reader | None) -> None:
+    def has_ids() -> bool:
+        assert reader
+        reader.watch.check()
+        return bool(reader.watch.ids)
+
+    wait_for(has_ids)
+
+
+def await_error(read: Callable[[float], object]) -> None:
+    with pytest.raises(KafkaError):
+        wait_for(lambda: read(0.1) is None)
+
+
+def test_a_watch_tells_a_new_topic_from_an_untouched_one(kafka: Kafka) -> None:
+    with Reader(kafka, {(CONTROL, 0): 0, ("ticks", 0): 0}) as reader:
+        await_ids(reader)
+        recreate_topic(kafka, "ticks")
+        with pytest.raises(RecreatedError, match=kafka.name("ticks")):
+            wait_for(reader.watch.check)
+
+
+@pytest.mark.nightly
+def test_no_reader_stays_deaf_on_a_broker_that_was_restarted(make_broker: Callable[..., Broker]) -> None:
+    broker = make_broker()
+    kafka = Kafka(bootstrap=broker.bootstrap)
+    create_topics(kafka)
+    broker.kill()
+    broker.start()  # this raises the leader's epoch above that of a new topic
+    with (
+        closing(Halts(kafka, ALPHA.name)) as halts,
+        closing(Inputs(kafka, COMMANDS, {}, "earliest")) as inputs,
+        closing(KafkaTail(kafka, CONTROL, "", 0)) as tail,
+    ):
+        send(kafka, [command("old")])
+        wait_for(lambda: any(halts.poll(ALPHA, time.time_ns())))
+        wait_for(lambda: bool(inputs.poll(0.1)))
+        wait_for(lambda: bool(tail.poll(0.1)))
+        for reader in (halts._reader, inputs._reader, tail._reader):
+            await_ids(reader)
+        recreate_topic(kafka, CONTROL)
+        send(kafka, [new := command("new")])
+        wait_for(lambda: Kill(new.occurred_at) in list(halts.poll(ALPHA, time.time_ns())))
+        await_error(inputs.poll)
+        await_error(tail.poll)
+        wait_for(lambda: new in tail.poll(0.1))
+
+
+def test_a_kill_is_journaled_although_its_offset_was_read_in_the_old_topic(kafka: Kafka) -> None:
+    for id in ("old", "new"):
+        recreate_topic(kafka, CONTROL)
+        send(kafka, [command(id)])
+        with sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), ALPHA.name):
+            wait_for(is_ticking(kafka, ALPHA.name, time.time_ns()))
+    assert [each.id for each in entries(kafka, ALPHA.name) if isinstance(each, Command)] == ["old", "new"]
+
+
+def test_going_back_to_a_halt_repeats_no_older_command(kafka: Kafka) -> None:
+    journal = Journal(kafka, partition_of(ALPHA.name))
+    journal.open()
+    journal.write([journal.entry(command("journaled", age_s=60), ALPHA.name)])
+    old = [command("misdated"), command("old", BookResumed, age_s=120), command("journaled")]
+    new = [command("resume", BookResumed), command("other", book="beta"), command("pause", BookPaused), command("kill")]
+    send(kafka, old + new)
+    recalled = journal.open()
+    for read, resumes_at in [(2, 2), (3, 3), (5, 5), (7, 5), (8, 8)]:  # beyond the end, `Inputs` starts at 0
+        journal.offsets = {CONTROL: {"0": read}}
+        journal.rewind_to_missed_halt([ALPHA.name], recalled)
+        assert journal.offsets == {CONTROL: {"0": resumes_at}}

@@ -88,6 +88,10 @@ class UnprotectedError(QuorumError):
     """An executor has ended, and may have left a position without its stop."""
 
 
+class ThrottledError(VenueError):
+    """An exchange has turned a request away because of its rate limit."""
+
+
 class UnreadableError(VenueError):
     """A venue has answered, and its adapter does not understand the answer. The message contains it."""
 

@@ -132,10 +132,13 @@ def _on_tick(state: State) -> list[m.Command]:
             unlogged.follow_up(state, inst)
             tasks += _questions(state, inst)
     tasks += entries.lookups(state)
-    ready = [task for task in tasks if _is_ready(state, task)]
+    in_turn = _in_turn(state, tasks)
+    ready = [task for task in (in_turn if state.now < state.queue_until else tasks) if _is_ready(state, task)]
     if not ready or state.now < state.pause.until:
         return []
-    return [_command(state, min(ready, key=lambda task: _urgency(state, task)))]
+    first = min(ready, key=lambda task: _urgency(state, task))
+    state.has_jumped_queue = first not in in_turn
+    return [_command(state, first)]
 
 
 def _command(state: State, task: Task) -> m.Command:
@@ -225,10 +228,36 @@ def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
         yield Task(Rank.POLL if inst.is_steady and not inst.is_pushed else Rank.CLARIFY, read, inst.trades_at)
 
 
+def _in_turn(state: State, tasks: list[Task]) -> list[Task]:
+    """Leave out the reads and entries that would use up a rate limit for which a more urgent call is waiting.
+
+    Those that have not been put off themselves wait only briefly: the limit may not apply to them.
+    """
+    if state.now >= state.throttled_until:
+        return tasks
+    waiting = [((task.rank, task.due), _backoff(state, task).put_off_at) for task in tasks if task.due <= state.now]
+    head, since = min(((place, at) for place, at in waiting if at), default=((Rank.RETRY, 0), 0))
+    return [
+        task
+        for task in tasks
+        if task.rank <= Rank.RECHECK
+        or (task.rank, task.due) <= head
+        or isinstance(task.what, m.ReadQuote)
+        or (state.now > max(since, task.due) + _queue_ns(state) and not _backoff(state, task).put_off_at)
+    ]
+
+
+def _awaits_lookup(state: State, placed: Placed) -> bool:
+    """Return whether repeating a cancel that the venue has served would only take the turn of its lookup."""
+    name, inst = placed.placement.id, state.instruments[placed.placement.instrument]
+    is_served = placed.cancels >= (protection.MAX_CANCELS if inst.is_guarded else 1)  # so many let an exit go ahead
+    return is_served and (m.Cancel, name) not in state.backoffs and 0 < state.times_put_off(m.Find, name) < URGENT_TRIES
+
+
 def _is_ready(state: State, task: Task) -> bool:
     what = task.what
     if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
-        return what.status in ("open", "canceling") and what.cancel_at <= state.now
+        return what.status in ("open", "canceling") and what.cancel_at <= state.now and not _awaits_lookup(state, what)
     return max(task.due, _backoff(state, task).until) <= state.now
 
 
@@ -369,9 +398,26 @@ def _pace(state: State, command: m.Command, result: object) -> None:
                 longest_s = URGENT_PAUSE_S if is_urgent and backoff.failures < URGENT_TRIES else LONGEST_PAUSE_S
                 wait_s = backoff_s(backoff.failures, factor * FIRST_PAUSE_S, factor * longest_s, asked_s=asked_s)
                 backoff.until = since + int(wait_s * NS_PER_S)
+            if not isinstance(command, m.ReadQuote | m.ReadMarkets):  # public calls have their own limit
+                _queue(state, state.backoffs[endpoint], result)
             return
     state.pause.failures = 0
     state.backoffs.pop(endpoint, None)
+
+
+def _queue(state: State, backoff: Backoff, result: m.Failure | Refusal) -> None:
+    """Have calls queue when one is first put off, and again whenever one that goes ahead of it fares no better."""
+    is_put_off = result.is_throttled if isinstance(result, m.Failure) else result.kind == "busy"
+    backoff.put_off_at = (backoff.put_off_at or state.now) if is_put_off else 0
+    if is_put_off and isinstance(result, m.Failure):
+        state.throttled_until = state.now + RECONCILE_NS
+    if is_put_off and (backoff.failures == 1 or state.has_jumped_queue):
+        state.queue_until = state.now + _queue_ns(state)
+
+
+def _queue_ns(state: State) -> int:
+    """Return how long to wait behind a call that may never be served. A fixed time could match the venue's period."""
+    return POLL_NS + (1 + state.turn % 7) * NS_PER_S
 
 
 def _first_leg(state: State, command: m.Place) -> Placed:

@@ -117,6 +117,7 @@ class Failure(Struct, frozen=True):
     """The venue's answer, if the adapter did not understand it."""
     trades: tuple[TradeReport, ...] = ()
     """The trades that it could read in that answer."""
+    is_throttled: bool = False
 
 
 class Answer(Struct, frozen=True):

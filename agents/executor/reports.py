@@ -8,7 +8,7 @@ from decimal import Decimal
 from quorum.agents.common.money import plain
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import accept, end, report, signal
-from quorum.agents.executor.messages import Amend, Cancel, Find
+from quorum.agents.executor.messages import Amend, Cancel, Find, Place
 from quorum.agents.executor.state import (
     MAX_FAILURES,
     MAX_LOST,
@@ -33,7 +33,7 @@ ROUNDING = Decimal("0.001")
 MAX_DIVIDEND = Decimal("0.05")
 """Share of a sell stop's trigger by which a broker may lower it on an ex-date."""
 INSISTENT_TRIES = 20
-"""Number of tries after which a closing order always lets the stop return: keeping its turn has not helped."""
+"""Number of tries after which a closing order lets the stop return after all, unless reads meet a rate limit too."""
 
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
@@ -53,7 +53,8 @@ def on_asked(state: State, command: Cancel | Amend) -> None:
     inst, name = state.instruments[command.placement.instrument], command.placement.id
     placed = inst.live.get(name) or inst.past[name]
     placed.cancels += isinstance(command, Cancel)
-    placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
+    again_at = state.now if 0 < state.times_put_off(Cancel, name) < URGENT_TRIES else state.again_at(placed.changed_at)
+    placed.cancel_at = max(again_at, state.pause.until) + NS_PER_S
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
@@ -269,16 +270,15 @@ def _retry_close(state: State, inst: InstrumentState, placed: Placed, refusal: R
 def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
     """Wait for a busy venue. If that lasts, check once whether it has suspended the market.
 
-    If it puts off the returning stop too, the closing order keeps its next turn for a while. Otherwise, placing and
+    If it puts off the returning stop too, the closing order keeps its turn for a while. Otherwise, placing and
     canceling the stop could use up a rate limit for ever.
     """
     order = placed.order
     if order.unplaced == MAX_FAILURES:
         state.recheck_markets(POLL_NS)
-    for other in inst.orders.values() if placed.placement.order_type == "stop" else ():
-        if MAX_FAILURES <= other.unplaced < INSISTENT_TRIES:
-            other.keeps_turn_until = other.retry_at + POLL_NS
-    if state.now >= order.keeps_turn_until:
+    stops = (each for each in inst.orders.values() if each.role == "stop")  # a triggered one counts this refusal too
+    is_shared = any(state.times_put_off(Place, stop.request.id) > (stop is order) for stop in stops)
+    if not is_shared or order.unplaced > (URGENT_TRIES if state.now < state.throttled_until else INSISTENT_TRIES):
         _give_way(inst, placed, state.now + min(order.unplaced * NS_PER_S, POLL_NS))
 
 

@@ -88,8 +88,6 @@ class Order(Struct, eq=False):
 
     failures: int = 0
     retry_at: int = 0
-    keeps_turn_until: int = 0
-    """Until when a closing order that a busy venue puts off does not let the stop return."""
     passed_at: int = 0
     """Since when the price has been beyond the trigger, or an exit's limit; 0 if it is not."""
     rest_at: int = 0
@@ -507,6 +505,8 @@ class Backoff(Struct):
 
     failures: int = 0
     until: int = 0
+    put_off_at: int = 0
+    """Since when every failure has been a rate limit or a busy venue; 0 if the last was not."""
 
 
 class State(Struct):
@@ -549,6 +549,12 @@ class State(Struct):
     """When an operator last pulled the kill switch."""
     pause: Backoff = field(default_factory=Backoff)
     backoffs: dict[object, Backoff] = {}
+    throttled_until: int = 0
+    """Until when all calls are taken to share a rate limit, because a read or a cancel has met one."""
+    queue_until: int = 0
+    """Until when reads and entries queue behind a more urgent call that was put off."""
+    has_jumped_queue: bool = False
+    """Whether the last command went ahead of such a call."""
     markets_at: int = NEVER
     markets_read_at: int = 0
     """When a refusal or a failure calls for the trading filters, and when they were last read."""
@@ -571,6 +577,11 @@ class State(Struct):
         """Return whether a call is about an instrument that fails while the venue answers otherwise."""
         inst = self.instruments.get(instrument_of(command))
         return inst is not None and not inst.is_reachable
+
+    def times_put_off(self, call: type, name: str) -> int:
+        """Return a call's failures in a row if the venue has last put it off, otherwise 0."""
+        backoff = self.backoffs.get((call, name))
+        return backoff.failures if backoff and backoff.put_off_at else 0
 
     def recheck_markets(self, after_ns: int = 0) -> None:
         """Have the trading filters read again, once their last reading is this old."""

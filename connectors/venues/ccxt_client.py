@@ -25,7 +25,7 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.hanging import GaveWayError, first_answer
 from quorum.connectors.venues.protocol import MAX_ANSWER_CHARS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
-from quorum.schemas.errors import UnreadableError, VenueError
+from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
 from quorum.schemas.venue import Placement, Refusal
 
 TIMEOUT_MS = 10_000
@@ -158,6 +158,8 @@ class Client:
 
     def failure(self, error: Exception) -> VenueError:
         """Return an UnreadableError if an answer has broken a parser or has an unknown code, else a VenueError."""
+        if isinstance(error, (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ThrottledError)):
+            return ThrottledError(self.describe(error))
         is_known = isinstance(error, (ccxt.BaseError, VenueError))
         if not self.answer or (is_known and type(error) not in (ccxt.BadResponse, ccxt.ExchangeError)):
             return VenueError(self.describe(error))

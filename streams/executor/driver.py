@@ -21,7 +21,7 @@ from quorum.agents.executor.state import Difference, State
 from quorum.connectors.venues.protocol import IncompleteError, Venue
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.account import Account
-from quorum.schemas.errors import UnreadableError, VenueError
+from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Refusal
 from quorum.streams.monitoring.health import Health
@@ -181,6 +181,8 @@ def _attempt(book: str, venue: Venue, command: m.Command) -> object:
 def _answer(now: int, command: m.Command, result: object) -> m.Answer:
     if isinstance(result, IncompleteError):
         result = m.Failure(str(result), tuple(result.trades))
+    elif isinstance(result, ThrottledError):
+        result = m.Failure(is_throttled=True)
     elif isinstance(result, VenueError):
         result = m.Failure(str(result) if isinstance(result, UnreadableError) else "")
     return m.Answer(now, command, result)

@@ -21,6 +21,7 @@ from tests.executor.test_triggered_stops import fail, kinds, seconds_with_stop
 from tests.executor.test_without_log import assert_logged
 
 D = Decimal
+PRIVATE = set(get_args(Call)) - {"public"}
 
 
 def close(case: Case, role: str) -> None:
@@ -119,6 +120,60 @@ def test_a_position_closes_although_each_cancel_uses_up_the_rate_limit(kind: str
     assert (case.held(), case.stops()) == (D(0), [])
 
 
+@kinds
+@pytest.mark.parametrize("every_s", [3, 5, 10, 15])
+def test_polls_leave_a_shared_rate_limit_to_an_exit(kind: str, every_s: int) -> None:
+    case = Case(kind).long()
+    case.run(60, 10)
+    ration(case, *PRIVATE, every_s=every_s)
+    close(case, "exit")
+    case.run(7 * every_s)
+    assert case.held() == 0
+    case.run(10 * every_s)
+    assert (case.stops(), case.last("close")) == ([], "OrderFilled")
+
+
+@pytest.mark.parametrize("every_s", [5, 10, 15])
+def test_a_fill_is_found_and_gets_its_stop_under_a_shared_rate_limit(every_s: int) -> None:
+    case = Case()
+    case.stop()
+    case.order(limit_price=D(99))
+    ration(case, *PRIVATE, every_s=every_s)
+    case.run(95)
+    case.move(98)
+    case.run(10 * every_s)
+    assert case.stops() == [(2, 90)]
+
+
+@pytest.mark.parametrize("call", ["cancel", "orders"])
+def test_a_call_that_is_always_throttled_does_not_hide_a_fill(call: str) -> None:
+    case = Case().long()
+    ration(case, call, every_s=1000)
+    vars(case.faults)["run"](call, bool)
+    case.engine.set_price(BTC, D(89))
+    close(case, "exit")
+    case.run(30)
+    assert case.last("stop") == "OrderFilled"
+
+
+@kinds
+def test_a_venue_that_takes_only_cancels_raises_an_alert_and_the_stop_returns_with_it(kind: str) -> None:
+    case = Case(kind).long()
+    fail(case, "busy")
+    takes_stops = case.venue.place
+    fail(case, "busy", "stop")
+    close(case, "exit")
+    case.run(3)
+    assert case.driver
+    assert _problem_of(case.driver)
+    case.run(40)
+    assert "stop" in case.differences()
+    case.run(100)
+    vars(case.venue)["place"] = takes_stops
+    case.run(12)
+    assert case.stops() == [(2, 90)]
+
+
 def test_an_exit_that_is_never_served_does_not_keep_the_stop_away() -> None:
     case = Case("spot").long()
     place, is_busy = case.venue.place, cycle([True, False])
@@ -138,7 +193,7 @@ def test_a_returning_stop_does_not_use_up_the_rate_limit() -> None:
 
 def test_reads_before_a_reduce_only_exit_do_not_use_up_the_rate_limit() -> None:
     case = put_off("perpetual")
-    ration(case, *set(get_args(Call)) - {"public"})
+    ration(case, *PRIVATE)
     case.run(60)
     assert (case.held(), case.stops()) == (D(0), [])
 

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_alpaca import AlpacaVenue
 from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
-from quorum.schemas.errors import VenueError
+from quorum.connectors.venues.ccxt_venue import CcxtVenue
+from quorum.schemas.errors import ThrottledError, VenueError
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
@@ -142,6 +143,14 @@ def test_a_failed_lookup_does_not_mean_not_found(rig: Rig) -> None:
         rig.faults.inject(fault, "orders")
         with pytest.raises(VenueError):
             rig.venue.find(rig.order())
+
+
+def test_a_rate_limit_is_told_from_other_failures(rig: Rig) -> None:
+    if not isinstance(rig.venue, CcxtVenue):
+        pytest.skip("only ccxt reports the rate limits of reads")
+    rig.faults.inject("rate_limit", "orders")
+    with pytest.raises(ThrottledError):
+        rig.venue.open_orders(rig.instrument)
 
 
 def test_a_busy_venue_takes_the_order_later(rig: Rig) -> None:

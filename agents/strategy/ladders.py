@@ -42,6 +42,8 @@ from quorum.schemas.events.operations import AlertRaised
 
 SAME = 1e-9
 """Fractions that differ by less are the same."""
+LEFTOVER = 2 * SAME
+"""Fraction of a position that only rounding has left. It differs from 0, so the last rung still closes it."""
 STOP_WAITS = "has no stop, because a stop beside `limit` or `trigger` begins with that order's fill"
 _ORDER = attrgetter("want.position", "want.limit", "want.trigger")
 _FRACTION = attrgetter("fraction")
@@ -577,7 +579,7 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
     if part > 0.0:
         _resize_exits(strategy, event, ladder, position)
     elif position.fraction < SAME and strategy.view.portfolio.quantity(order.index):
-        position.fraction = 2 * SAME  # rounding has left a rest, which the last rung must still close
+        position.fraction = LEFTOVER
     if order.adds and order.price:  # it was placed with the levels of its time
         position.stop_kind = position.stop_kind or ("rule_stop" if position.stop.is_finite() else None)
         position.target_kind = position.target_kind or ("rule_target" if position.target_price else None)

@@ -137,6 +137,8 @@ def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tup
         yield "fetched", f"{utc(lo)} to {utc(hi)}"
     written = f"{outcome.rows:,} new, in {outcome.files:,} files of {into}"
     yield "rows", written if outcome.fetched else "nothing new to fetch"
+    if outcome.why_not_compared:
+        yield "not compared", f"the stored bars may have other prices, units or hours ({outcome.why_not_compared})"
     for reason, dropped in outcome.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
     if outcome.gaps:

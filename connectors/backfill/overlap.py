@@ -9,28 +9,31 @@ from typing import Any
 from quorum.connectors.archive.listing import read_series, topic_files
 from quorum.connectors.archive.shared import SHARED
 from quorum.connectors.backfill.state import FOLDER, BackfillRequest
-from quorum.connectors.backfill.venue import Venue
+from quorum.connectors.backfill.venue import RefusedError, Venue
 from quorum.connectors.importers.report import utc
 from quorum.connectors.importers.vetting import SAME_PRICE
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.errors import ArchiveError, VenueError
+from quorum.schemas.errors import ArchiveError
 
 COMPARED_BARS = 50
 SAME_VOLUME = 1 / 3
 """Relative difference up to which two volumes have one unit. Late trades change less, a contract's size more."""
 
 
-async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) -> None:
-    """Raise ArchiveError if most of the bars differ from the exchange's. A revision changes few, or changes little."""
+async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) -> str:
+    """Raise ArchiveError if most of the bars differ from the exchange's. A revision changes few, or changes little.
+
+    Return why stored bars could not be compared, or an empty string. A failure that may pass raises VenueError.
+    """
     if not (stored := _newest(store, request)):
-        return
+        return ""
     step, last = request.interval_ns, max(stored)
     span = max(min(stored), last - COMPARED_BARS * step), last + step, step
     try:
         candles = await venue.candles(request.timeframe, *(each // NS_PER_MS for each in span))
-    except VenueError:  # see `Venue.first_candle`
-        return
+    except RefusedError as error:  # see `Venue.first_candle`
+        return str(error)
     now, how = {candle[0] * NS_PER_MS: candle for candle in candles}, ""
     if now and {at % step for at in now}.isdisjoint(at % step for at in stored):
         how = f"that opens at {utc(last)}, but {venue.name} at {utc(max(now))}"
@@ -45,6 +48,8 @@ async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) ->
             f"{store.where} has a bar of {request.instrument} {how}, and most that were compared differ too; nothing"
             " was written, so download the whole period with another --into or --instrument"
         )
+    common = len(now.keys() & stored.keys())
+    return "" if common > 1 else f"{venue.name} has {common} of the newest, and a comparison takes 2"
 
 
 def _newest(store: Store, request: BackfillRequest) -> dict[int, dict[str, Any]]:

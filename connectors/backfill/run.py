@@ -57,6 +57,8 @@ class Outcome:
     files: int = 0
     gaps: Gaps | None = None
     """Gaps in the whole requested time, whether fetched now or earlier."""
+    why_not_compared: str = ""
+    """Why the stored bars could not be compared with the exchange's."""
 
 
 async def backfill(
@@ -72,7 +74,7 @@ async def backfill(
             outcome.begins_ns = max(request.since_ns, begins_ns)
         spans = [(max(lo, begins_ns), hi) for lo, hi in missing if hi > begins_ns]
         if spans and request.kind == "bars":
-            await check_overlap(venue, store, request)
+            outcome.why_not_compared = await check_overlap(venue, store, request)
         progress(request.until_ns - request.since_ns - sum(hi - lo for lo, hi in spans))
         work = iter([portion for span in spans for portion in portions(span, request.kind)])
         await together(job.run(work) for _ in range(PORTIONS))

@@ -47,6 +47,10 @@ PAGE_ROWS = 1_000
 """Maximum number of trades per page on the exchanges whose `Traits` have a `history`."""
 
 
+class RefusedError(VenueError):
+    """The exchange has refused a request, and another try would not help."""
+
+
 def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful type
     """Return ccxt's client of an exchange, not yet connected. Raises VenueError if the name is unknown."""
     if name not in ccxt.exchanges:
@@ -200,7 +204,8 @@ class Venue:
         except ccxt.BaseError as error:
             tried, message = retrying.statistics["attempt_number"], printable(str(error).removeprefix(f"{self.name} "))
             times = f" after {tried} tries" if tried > 1 else ""
-            raise VenueError(f"{self.name}: {type(error).__name__}{times}: {message}") from None
+            kind = VenueError if _may_pass(error) else RefusedError
+            raise kind(f"{self.name}: {type(error).__name__}{times}: {message}") from None
 
     async def _wait(self) -> None:
         while (wait_s := self._not_before - time.monotonic()) > 0:  # noqa: ASYNC110 - another failure may extend it

@@ -248,7 +248,11 @@ def _settle_exit(state: State, inst: InstrumentState, order: Order) -> None:
         and not _awaits_entry(inst, order)
         and not _tradable(inst, min(held, order.left), order.request.limit_price)
     ):
-        if _is_dust(inst, held) and (order.is_market_exit or order.filled):
+        is_due = order.is_market_exit or order.filled
+        if _is_dust(inst, held) and (is_due or (order.left >= held and not inst.live)):
+            if not (is_due or order.passed_at):  # a limit exit for all of it waits for its price
+                accept(state, order)
+                return
             if any(placed.order.role != "entry" for placed in inst.live.values()):
                 return
             _write_off(state, inst, order, held)

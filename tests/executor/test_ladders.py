@@ -11,7 +11,7 @@ import pytest
 from quorum.agents.common.calendar import calendars
 from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import NO_ROOM, OPPOSED, REMOVED
+from quorum.schemas.events.execution import NO_ROOM, OPPOSED, REMOVED, PositionAdjusted
 from tests.agents.builders import BTC, make_book
 from tests.executor.simulation import Session
 from tests.executor.test_duties import Case, every_kind
@@ -233,3 +233,14 @@ def test_a_quote_outside_the_sessions_triggers_nothing() -> None:
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
     case.run(120)
     assert not case.held()
+
+
+def test_a_limit_exit_writes_off_dust_only_at_its_price() -> None:
+    case = Case().long()
+    case.exit(quantity=D("1.96"), limit_price=D(100))
+    case.run(12)
+    case.exit("last", quantity=case.held(), limit_price=D(105))
+    case.move(104)
+    assert (case.last("last"), case.written(PositionAdjusted)) == ("OrderAccepted", [])
+    case.move(105)
+    assert [each.quantity for each in case.written(PositionAdjusted)] == [D("-0.04")]

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested, PositionAdjusted
-from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.direct import DirectVenue
@@ -19,19 +20,22 @@ from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC
 from tests.executor.invariants import check_agreement
 from tests.executor.world import ACCOUNT, Clock, World, market_of
+from tests.strategies.rules import rule_file
 
 D = Decimal
 
 
 class Case(World):
-    def __init__(self, kind: str = "spot", style: str = "", fee_in: str = "quote", lot: str = "0.00001") -> None:
+    def __init__(
+        self, kind: str = "spot", style: str = "", fee_in: str = "quote", lot: str = "0.00001", **book: Any
+    ) -> None:
         clock = Clock()
         market = market_of(kind, lot_size=D(lot), min_quantity=D(0 if "spot" in kind else "0.0001"))
         engine = Engine([market], {"USDT": D(10_000)}, clock, fee_in=fee_in)
         engine.set_price(BTC, D(50_000), D("50000.01"))
         execution = {"style": style, "steps": 8, "interval_s": 5} if style else {}
         account = replace(ACCOUNT, max_daily_loss=D(1))
-        super().__init__(engine, DirectVenue(engine), clock.advance, account, execution=execution)
+        super().__init__(engine, DirectVenue(engine), clock.advance, account, execution=execution, **book)
         self.run(3)
 
     def buy(self, quantity: str = "0.016", **terms: Any) -> Case:
@@ -165,3 +169,23 @@ def test_an_alert_about_an_inactive_stop_does_not_hide_that_the_rest_is_too_smal
     case.move(48_900)
     inactive, small = case.written(DifferenceFound)
     assert ("inactive" in inactive.text, "minimum" in small.text) == (True, True)
+
+
+@pytest.mark.parametrize("stop_atr", [None, 50])
+def test_a_ladder_ends_although_rounding_leaves_less_than_the_minimum(stop_atr: int | None) -> None:
+    rule = rule_file(
+        "if bar.close == 50_001:\n"
+        "    return [Want(1), Want(0.9, limit=50_100), Want(0.5, limit=50_500), Want(0, limit=51_000)]\n"
+        "return [Want(0.5, limit=50_600), Want(0, limit=51_000)] if bar.close == 50_201 else last"
+    )
+    case = Case(
+        strategy={"rule": rule, "stop_atr": stop_atr}, features={"bar_s": 5}, risk={"order_quantity": "0.00303"}
+    )
+    for price in (50_000, 50_001, 50_000, 50_200, 50_200, 50_201, 50_201, 50_700, 50_700, *[51_100] * 5):
+        case.engine.set_price(BTC, D(price))
+        prices: dict[str, Any] = dict.fromkeys(("open", "high", "low", "close"), float(price))
+        case.tell(BarClosed, BTC, volume=1.0, interval_ns=5 * NS_PER_S, **prices)
+        case.tell(ClockTicked, "book")
+        case.run(5)
+    assert case.dust() == [D("0.00001")]
+    check_agreement(case)

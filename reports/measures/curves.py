@@ -15,6 +15,7 @@ from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import Rates
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.actions import ActionApplied
 
 LONGEST_WEEKEND_DAYS = 4
@@ -139,6 +140,23 @@ def total_return(
     return values
 
 
+def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: Book) -> tuple[Ints, Floats]:
+    """Return an instrument's prices, continued by those of the futures that it rolls to, adjusted by their ratio."""
+    none = np.empty(0, np.int64), np.empty(0)
+    held, (at, value) = first, prices.get(first.id, none)
+    while held.roll_to:
+        at, value = at[is_held := at <= held.closes_at], value[is_held]
+        next_at, price = prices.get(held.roll_to, none)
+        bought = max(int(next_at.searchsorted(held.closes_at, "right")) - 1, 0)
+        if len(at) == 0:
+            at, value = next_at[bought:], price[bought:]
+        elif len(price) and price[bought] > 0:
+            at = np.append(at, next_at[bought + 1 :])
+            value = np.append(value, price[bought + 1 :] * value[-1] / price[bought])
+        held = next(each for each in book.instruments if each.id == held.roll_to)
+    return at, value
+
+
 def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book) -> Floats:
     """Return the value, at each of `times`, of a book's cash split equally over its instruments and held.
 
@@ -146,17 +164,19 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
     is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, a
     foreign currency is borrowed, so its rate acts on the gain only. Of a dated universe, only the first members are
     bought: later ones joined because they had risen. One without any price in the run, such as a ticker's former
-    owner, gets no share.
+    owner, gets no share. A chain of futures gets one share, which rolls without a fee.
     """
     cash = float(book.cash)
     start = max([*times[:1].tolist(), min(each.member_times[0] for each in book.instruments if each.traded) * NS_PER_S])
-    members = ((k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start))
-    bought = [(k, each) for k, each in members if each.id in prices and len(prices[each.id][0])]
+    members = [(k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start)]
+    successors = {each.roll_to for _, each in members}
+    series = ((k, each, _rolled(each, prices, book)) for k, each in members if each.id not in successors)
+    bought = [(k, each, own) for k, each, own in series if len(own[0])]
     share, rates = cash / max(len(bought), 1), Rates(book)
     worth = np.full(len(times), 0.0 if bought else cash)
     searched = index = times[:0]
-    for k, instrument in bought:
-        at, price = prices[instrument.id]
+    for k, instrument, own in bought:
+        at, price = own
         first = at.searchsorted(instrument.member_times[0] * NS_PER_S)
         at, price = at[first:], price[first:]
         if len(at) == 0 or price[0] <= 0:

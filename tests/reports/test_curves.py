@@ -7,11 +7,13 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.reports.measures.curves import buy_and_hold, daily_returns, deepest_drawdown, drawdowns, monthly_returns
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import VenueSettings
+from quorum.schemas.book.instrument import Instrument
 from tests.replay.fake_run import book_of
 
 HOUR = 3600 * NS_PER_S
@@ -115,3 +117,26 @@ def test_a_drawdown_starts_at_the_last_moment_of_its_peak() -> None:
     deepest = deepest_drawdown(at(0, 24, 48, 72, 96), worth(100, 100, 100, 90, 95))
     assert deepest is not None
     assert (deepest.peak_at, deepest.days) == (at(48)[0], 2.0)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "held"),
+    [
+        ({1: 100, 2: 110, 3: 999}, {1: 5, 2: 200, 3: 220, 4: 240}, [100, 110, 121, 132]),
+        ({1: 100, 2: 110}, {3: 200, 4: 240}, [100, 110, 110, 132]),
+        ({}, {3: 200, 4: 240}, [100, 100, 100, 120]),
+        ({1: 100, 2: 110}, {}, [100, 110, 110, 110]),
+    ],
+    ids=["overlapping", "the successor begins late", "expired before the run", "no successor's prices"],
+)
+def test_buy_and_hold_rolls_a_future_and_does_not_earn_the_gap(
+    old: dict[int, int], new: dict[int, int], held: list[int]
+) -> None:
+    chain = (
+        Instrument(id="H@x", kind="future", expiry="2024-03-15T00:00:00Z", roll_to="M@x"),
+        Instrument(id="M@x", kind="future", expiry="2024-06-21T00:00:00Z"),
+    )
+    book = replace(book_of("A", cash=Decimal(100), venue=VenueSettings(taker_bps=0)), instruments=chain)
+    times = book.instruments[0].closes_at + (np.arange(5) - 2) * NS_PER_DAY
+    prices = {id: (times[[*own]], np.array([*own.values()], float)) for id, own in (("H@x", old), ("M@x", new)) if own}
+    assert buy_and_hold(times, prices, book) == pytest.approx([100, *held])

@@ -222,7 +222,7 @@ class Sequencer(Part):
         self._intake.remember(recalled)
         self._meter.resume(self._journal.seqs)
         self._journal.rewind_replaced_fills(self._books, recalled, self._steady())
-        self._journal.rewind_to_missed_halt(self._books, recalled)
+        self._journal.rewind_replaced_commands(self._books, recalled, self._steady())
 
     def _mark_fills(self) -> None:
         """Save where the fills end before a book's first entry, because the book reads them from there.

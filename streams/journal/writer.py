@@ -14,7 +14,7 @@ from math import inf
 
 from confluent_kafka import Producer
 
-from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BlockedError
@@ -41,6 +41,8 @@ cannot begin another transaction.
 Writers that start together may each keep some of the ids. So the first transaction uses the id that is taken first:
 only the writer that started last can commit it, and that one has fenced every writer that ever committed.
 """
+UNNOTICED_NS = 10 * NS_PER_S
+"""How long a journal may go on after `control` has lost records, as the clocks of senders see it."""
 log = getLogger("quorum.sequencer")
 
 
@@ -118,23 +120,31 @@ class Journal(Entries):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
                     offsets[str(n)] = 0
 
-    def rewind_to_missed_halt(self, books: Collection[str], recalled: Iterable[str]) -> None:
-        """Go back to a pause or a kill that lies before our offset, because `control` was replaced and has grown again.
+    def rewind_replaced_commands(self, books: Collection[str], recalled: Iterable[str], now: int) -> None:
+        """Go back to the new commands if `control` has lost records, but never to the old ones of a restored topic.
 
-        This passes only records that were written after the journal's last entry, so no older command is repeated.
+        If it has grown past our offset again, a new command looks like a misdated one that was refused. Only a pause or
+        a kill is then reason to go back. Raises KafkaError or KafkaException if reading fails.
         """
         at = self.offsets.get(CONTROL, {}).get("0")
-        if not (at and self.last) or at > bounds(self._kafka, CONTROL, 0)[1]:  # `Inputs` reads a shorter topic anew
+        if not (at and self.last):
             return
-        since_ms, known = max(self.last.values()) // NS_PER_MS, set(recalled)
-        start = offset_at(self._kafka, CONTROL, 0, since_ms)
+        _, end = bounds(self._kafka, CONTROL, 0)
+        has_shrunk, start, known = end < at, min(at, end), set(recalled)
+        since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
+        first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
         with suppress(BlockedError):  # `Inputs` reports it
-            for record in reversed([*read_back(self._kafka, CONTROL, 0, start, at)]):
+            for record in reversed([*read_back(self._kafka, CONTROL, 0, first, start)]):
                 command = read_own(record, Command)
-                if record.timestamp()[1] < since_ms or (command and identity_of(CONTROL, "", command.id) in known):
+                if command is None:
+                    continue
+                if command.observed_at < since or identity_of(CONTROL, "", command.id) in known:
                     break
-                if isinstance(command, BookPaused | KillSwitchPulled) and command.key in books:
-                    self.offsets[CONTROL]["0"] = record.offset() or 0
+                if has_shrunk or (isinstance(command, BookPaused | KillSwitchPulled) and command.key in books):
+                    start = record.offset() or 0
+        if start != at:
+            log.warning("commands were lost; reading only the new ones", extra={"from": at, "to": start})
+            self.offsets[CONTROL]["0"] = start
 
     def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
         """Note a book's newest record in this partition of `fills`. That of a book that has moved has no `offset`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from contextlib import closing
+from unittest.mock import patch
 
 import pytest
 
@@ -16,6 +17,7 @@ from quorum.schemas.events.control import BookPaused, BookResumed, Command, Kill
 from quorum.schemas.topics import CONTROL
 from quorum.streams.executor.worker import Halts
 from quorum.streams.journal.inputs import Inputs
+from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import COMMANDS
 from quorum.streams.journal.writer import Journal
@@ -90,7 +92,7 @@ def test_a_kill_is_journaled_although_its_offset_was_read_in_the_old_topic(kafka
     assert [each.id for each in entries(kafka, ALPHA.name) if isinstance(each, Command)] == ["old", "new"]
 
 
-def test_going_back_to_a_halt_repeats_no_older_command(kafka: Kafka) -> None:
+def test_going_back_repeats_no_older_command(kafka: Kafka) -> None:
     journal = Journal(kafka, partition_of(ALPHA.name))
     journal.open()
     journal.write([journal.entry(command("journaled", age_s=60), ALPHA.name)])
@@ -98,7 +100,18 @@ def test_going_back_to_a_halt_repeats_no_older_command(kafka: Kafka) -> None:
     new = [command("resume", BookResumed), command("other", book="beta"), command("pause", BookPaused), command("kill")]
     send(kafka, old + new)
     recalled = journal.open()
-    for read, resumes_at in [(2, 2), (3, 3), (5, 5), (7, 5), (8, 8)]:  # beyond the end, `Inputs` starts at 0
+    for read, resumes_at in [(2, 2), (3, 3), (5, 5), (7, 5), (8, 3)]:
         journal.offsets = {CONTROL: {"0": read}}
-        journal.rewind_to_missed_halt([ALPHA.name], recalled)
+        journal.rewind_replaced_commands([ALPHA.name], recalled, time.time_ns())
         assert journal.offsets == {CONTROL: {"0": resumes_at}}
+
+
+def test_a_restored_resume_does_not_undo_the_kill_that_the_lake_lacks(kafka: Kafka) -> None:
+    resume = command("resume", BookResumed, age_s=600)
+    for commands in ([resume, command("kill", age_s=500)], [resume]):
+        recreate_topic(kafka, CONTROL)
+        send(kafka, commands)
+        forgetting = patch.object(Intake, "remember")  # as after many entries
+        with forgetting, sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), ALPHA.name):
+            wait_for(is_ticking(kafka, ALPHA.name, time.time_ns()))
+    assert [each.id for each in entries(kafka, ALPHA.name) if isinstance(each, Command)] == ["resume", "kill"]

@@ -11,7 +11,7 @@ from __future__ import annotations
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.topics import FILLS, TOPIC_OF
+from quorum.schemas.topics import CONTROL, FILLS, TOPIC_OF
 
 Landmarks = tuple[str, ...]
 """A book's landmarks, oldest first. Only the last is ever replaced."""
@@ -40,10 +40,13 @@ def pinned(landmarks: Landmarks) -> Landmarks:
     return (*dict.fromkeys(landmarks), *landmarks[-1:])
 
 
-def loss_alert(book: str, now: int) -> AlertRaised:
-    """Return the alert for a book whose partition of `fills` has shrunk. A running executor does not notice that."""
-    text = (
-        f"topic {FILLS} has lost records, so the executor may refuse its next start; leave the stops at the venue, and"
-        " restore the topic now (docs/runbook/lost-topic.md)"
-    )
-    return derived_event(AlertRaised, book, "lost-fills", now, book=book, at=now, severity="critical", text=text)
+_AFTER_LOSS = {
+    FILLS: "the executor may refuse its next start; leave the stops at the venue, and restore the topic now",
+    CONTROL: "the book's status may be shown wrongly; repeat the last pause, kill or resume",
+}
+
+
+def loss_alert(topic: str, book: str, now: int) -> AlertRaised:
+    """Return the alert for a book whose partition of `fills` or `control` has shrunk. Only sequencers notice that."""
+    text = f"topic {topic} has lost records, so {_AFTER_LOSS[topic]} (docs/runbook/lost-topic.md)"
+    return derived_event(AlertRaised, book, f"lost-{topic}", now, book=book, at=now, severity="critical", text=text)

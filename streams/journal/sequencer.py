@@ -222,7 +222,8 @@ class Sequencer(Part):
         self._intake.remember(recalled)
         self._meter.resume(self._journal.seqs)
         self._journal.rewind_replaced_fills(self._books, recalled, self._steady())
-        self._journal.rewind_replaced_commands(self._books, recalled, self._steady())
+        if self._journal.rewind_replaced_commands(self._books, recalled, self._steady()):
+            self._alerts += [loss_alert(CONTROL, book, self._steady()) for book in self._books]
 
     def _mark_fills(self) -> None:
         """Save where the fills end before a book's first entry, because the book reads them from there.
@@ -330,7 +331,7 @@ class Sequencer(Part):
             self._journal.note_execution(book, event.last_execution)
 
     def _write(self, entries: list[Event]) -> None:
-        self._alerts += [loss_alert(book, self._clock()) for book in self._journal.check_fills()]
+        self._alerts += [loss_alert(FILLS, book, self._clock()) for book in self._journal.check_fills()]
         self._journal.write(entries, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
         self.entries += len(entries)

@@ -120,15 +120,15 @@ class Journal(Entries):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
                     offsets[str(n)] = 0
 
-    def rewind_replaced_commands(self, books: Collection[str], recalled: Iterable[str], now: int) -> None:
+    def rewind_replaced_commands(self, books: Collection[str], recalled: Iterable[str], now: int) -> bool:
         """Go back to the new commands if `control` has lost records, but never to the old ones of a restored topic.
 
         If it has grown past our offset again, a new command looks like a misdated one that was refused. Only a pause or
-        a kill is then reason to go back. Raises KafkaError or KafkaException if reading fails.
+        a kill is then reason to go back. Return whether it went back. Raises KafkaError or KafkaException.
         """
         at = self.offsets.get(CONTROL, {}).get("0")
         if not (at and self.last):
-            return
+            return False
         _, end = bounds(self._kafka, CONTROL, 0)
         has_shrunk, start, known = end < at, min(at, end), set(recalled)
         since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
@@ -142,9 +142,8 @@ class Journal(Entries):
                     break
                 if has_shrunk or (isinstance(command, BookPaused | KillSwitchPulled) and command.key in books):
                     start = record.offset() or 0
-        if start != at:
-            log.warning("commands were lost; reading only the new ones", extra={"from": at, "to": start})
-            self.offsets[CONTROL]["0"] = start
+        self.offsets[CONTROL]["0"] = start
+        return start != at
 
     def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
         """Note a book's newest record in this partition of `fills`. That of a book that has moved has no `offset`."""

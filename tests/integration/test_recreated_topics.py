@@ -26,6 +26,7 @@ from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog, KafkaTail
 from tests.integration.test_executor import recreate_topic
+from tests.integration.test_lost_fills import alerts
 from tests.integration.test_sequencer import ALPHA, entries, is_ticking, send, sequencing
 from tests.patience import wait_for
 
@@ -115,3 +116,4 @@ def test_a_restored_resume_does_not_undo_the_kill_that_the_lake_lacks(kafka: Kaf
         with forgetting, sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), ALPHA.name):
             wait_for(is_ticking(kafka, ALPHA.name, time.time_ns()))
     assert [each.id for each in entries(kafka, ALPHA.name) if isinstance(each, Command)] == ["resume", "kill"]
+    assert [each[:2] for each in alerts(kafka)] == [(ALPHA.name, "critical")]

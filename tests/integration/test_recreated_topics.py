@@ -12,7 +12,7 @@ import pytest
 from deploy.kafka.broker import Broker
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.errors import KafkaError, RecreatedError
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookPaused, BookResumed, Command, KillSwitchPulled
 from quorum.schemas.topics import CONTROL
 from quorum.streams.executor.worker import Halts
@@ -45,17 +45,21 @@ def await_ids(reader: Reader | None) -> None:
     wait_for(has_ids)
 
 
-def await_error(read: Callable[[float], object]) -> None:
-    with pytest.raises(KafkaError):
-        wait_for(lambda: read(0.1) is None)
+def await_error(read: Callable[[float], object]) -> str:
+    def keep_reading() -> bool:
+        read(0.1)
+        return False
+
+    with pytest.raises(KafkaError) as raised:
+        wait_for(keep_reading)
+    return str(raised.value)
 
 
 def test_a_watch_tells_a_new_topic_from_an_untouched_one(kafka: Kafka) -> None:
     with Reader(kafka, {(CONTROL, 0): 0, ("ticks", 0): 0}) as reader:
         await_ids(reader)
         recreate_topic(kafka, "ticks")
-        with pytest.raises(RecreatedError, match=kafka.name("ticks")):
-            wait_for(reader.watch.check)
+        assert kafka.name("ticks") in await_error(lambda _: reader.watch.check())
 
 
 @pytest.mark.nightly

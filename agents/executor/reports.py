@@ -277,8 +277,9 @@ def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
     if order.unplaced == MAX_FAILURES:
         state.recheck_markets(POLL_NS)
     stops = (each for each in inst.orders.values() if each.role == "stop")  # a triggered one counts this refusal too
-    is_shared = any(state.times_put_off(Place, stop.request.id) > (stop is order) for stop in stops)
-    if not is_shared or order.unplaced > (URGENT_TRIES if state.now < state.throttled_until else INSISTENT_TRIES):
+    names = (stop.request.id for stop in stops if state.times_put_off(Place, stop.request.id) > (stop is order))
+    tries, turn_ns = (URGENT_TRIES, 2 * POLL_NS) if state.now < state.throttled_until else (INSISTENT_TRIES, POLL_NS)
+    if order.unplaced > tries or all(state.now >= state.backoffs[Place, name].until + turn_ns for name in names):
         _give_way(inst, placed, state.now + min(order.unplaced * NS_PER_S, POLL_NS))
 
 

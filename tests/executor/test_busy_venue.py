@@ -220,3 +220,17 @@ def test_the_executor_reports_a_problem_for_as_long_as_failed_calls_leave_work_u
     del vars(case.faults)["run"]
     case.run(180, 3)
     assert not _problem_of(case.driver)
+
+
+@pytest.mark.parametrize(("is_throttled", "gap_s"), [(False, 10), (True, 20)])
+def test_a_stop_that_was_put_off_is_tried_again_while_the_exit_keeps_its_turn(is_throttled: bool, gap_s: int) -> None:
+    case = Case().long()
+    fail(case, "busy")
+    takes_stops = case.venue.place
+    fail(case, "busy", "stop")
+    if is_throttled:
+        case.faults.inject("rate_limit", "orders")
+    close(case, "exit")
+    case.run(3)
+    vars(case.venue)["place"] = takes_stops
+    assert seconds_with_stop(case, 60) >= 60 - gap_s

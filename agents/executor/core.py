@@ -231,12 +231,14 @@ def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
 def _in_turn(state: State, tasks: list[Task]) -> list[Task]:
     """Leave out the reads and entries that would use up a rate limit for which a more urgent call is waiting.
 
-    Those that have not been put off themselves wait only briefly: the limit may not apply to them.
+    Those that have not been put off themselves wait only briefly: the limit may not apply to them. In an instrument
+    that has not met it, the reads on which a stop or an exit depends do not wait at all.
     """
     if state.now >= state.throttled_until:
         return tasks
     waiting = [((task.rank, task.due), _backoff(state, task).put_off_at) for task in tasks if task.due <= state.now]
     head, since = min(((place, at) for place, at in waiting if at), default=((Rank.RETRY, 0), 0))
+    limited = {task.instrument for task in tasks if _backoff(state, task).put_off_at}
     return [
         task
         for task in tasks
@@ -244,6 +246,7 @@ def _in_turn(state: State, tasks: list[Task]) -> list[Task]:
         or (task.rank, task.due) <= head
         or isinstance(task.what, m.ReadQuote)
         or (state.now > max(since, task.due) + _queue_ns(state) and not _backoff(state, task).put_off_at)
+        or (task.rank is Rank.CLARIFY and task.instrument not in limited)
     ]
 
 

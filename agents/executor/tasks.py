@@ -6,7 +6,7 @@ from decimal import Decimal
 from enum import IntEnum, auto
 from typing import Literal, NamedTuple
 
-from quorum.agents.executor.messages import Command
+from quorum.agents.executor.messages import Command, instrument_of
 from quorum.agents.executor.state import Amendment, Order, Placed
 from quorum.schemas.events.execution import OrderType
 
@@ -44,3 +44,10 @@ class Task(NamedTuple):
     due: int = 0
     instead: Amendment | None = None
     """What would make the cancel of a stop unnecessary."""
+
+    @property
+    def instrument(self) -> str:
+        """The instrument that it concerns, if any."""
+        if isinstance(self.what, list):
+            return self.what[0].order.request.instrument
+        return self.what.placement.instrument if isinstance(self.what, Placed) else instrument_of(self.what)

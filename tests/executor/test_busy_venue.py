@@ -15,7 +15,7 @@ from quorum.schemas.venue import Refusal
 from quorum.streams.executor.executing import _problem_of
 from quorum.testkit.venue.engine import RejectedError
 from quorum.testkit.venue.faults import Call, FaultError
-from tests.agents.builders import BTC
+from tests.agents.builders import BTC, ETH
 from tests.executor.test_duties import Case
 from tests.executor.test_triggered_stops import fail, kinds, seconds_with_stop
 from tests.executor.test_without_log import assert_logged
@@ -234,3 +234,17 @@ def test_a_stop_that_was_put_off_is_tried_again_while_the_exit_keeps_its_turn(is
     case.run(3)
     vars(case.venue)["place"] = takes_stops
     assert seconds_with_stop(case, 60) >= 60 - gap_s
+
+
+def test_a_throttled_cancel_does_not_delay_a_stop_in_another_instrument() -> None:
+    case = Case(bases=("BTC", "ETH"))
+    case.order("other", instrument=ETH, key=ETH, limit_price=D(99), expires_at=case.engine.clock() + 5 * NS_PER_S)
+    case.stop()
+    case.order(limit_price=D(99))
+    ration(case, "cancel", every_s=1000)
+    vars(case.faults)["run"]("cancel", bool)
+    case.run(10)
+    case.engine.set_price(BTC, D(98))
+    case.restart()
+    case.run(3)
+    assert case.stops() == [(2, 90)]

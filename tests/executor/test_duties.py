@@ -27,10 +27,11 @@ every_kind = pytest.mark.parametrize("kind", KINDS)
 
 
 class Case(World):
-    def __init__(self, kind: str = "spot", coins: int = 0, **limits: Any) -> None:
+    def __init__(self, kind: str = "spot", coins: int = 0, bases: Sequence[str] = ("BTC",), **limits: Any) -> None:
         clock = Clock()
-        engine = Engine([market_of(kind)], {"USDT": D(10_000), "BTC": D(coins)}, clock)
-        engine.set_price(BTC, D(100))
+        engine = Engine([market_of(kind, base) for base in bases], {"USDT": D(10_000), "BTC": D(coins)}, clock)
+        for key in engine.markets:
+            engine.set_price(key, D(100))
         venue = DirectVenue(engine)
         self.faults = venue.faults
         super().__init__(engine, venue, clock.advance, replace(ACCOUNT, **limits))

@@ -65,7 +65,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "ConsensusFailed": (losses.on_vote, constraints.on_vote, weights),
     "ModelStageChanged": (consensus, votes),
     "PositionPredicted": (model,), "PredictionFailed": (model,), "RuleFailed": (faults,),
-    "PositionWanted": (constraints, gap, rolls),
+    "PositionWanted": (constraints, gap),
     "WeightsWanted": (decisions, constraints.on_room_made, scaling),
     "IncreasesProposed": (scaling,), "PortfolioScaled": (weights, lifecycle.cancel_overruled),
     "TradeRequested": (manual,), "UnlockRequested": (locks,), "WriteOffRequested": (lifecycle,),

@@ -81,6 +81,7 @@ class Strategy(Agent[StrategyState]):
         self.file = code.file if code else ""
         """Name of the strategy file with the rule or the model; empty if the book has none."""
         self.has_model = model is not None
+        self.has_futures = any(each.expiry for each in book.instruments)
         self.runner: RuleRunner | None = None
         """Evaluates the rule of that file. A model runs elsewhere."""
         self.portfolio: tuple[Allocation | None, Timetable] | None = None
@@ -155,6 +156,8 @@ class Strategy(Agent[StrategyState]):
         reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
         self.answers.sides[k], self.answers.reasons[k] = side, reason
         self.state.signals[k].freed = self.state.signals[k].turned_from = None
+        if self.has_futures:
+            self.state.signals[k].turned_at = self.view.priced_at(k)
         return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
 
     def fail(self, cause: Event, error: str) -> RuleFailed:

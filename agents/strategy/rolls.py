@@ -25,7 +25,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import PositionWanted, TradeRejected
+from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
@@ -50,13 +50,6 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
         if (new := successor(strategy, old)) is not None:
             answers += _hand_over(strategy, event, old, new)
     return answers
-
-
-def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Event]:
-    """Note the time, to know later in which of two contracts the rule has turned last."""
-    k = strategy.index_of[event.key]
-    strategy.state.signals[k].turned_at = strategy.view.priced_at(k)
-    return ()
 
 
 def _hand_over(strategy: Strategy, cause: Event, old: int, new: int) -> Iterable[Event]:

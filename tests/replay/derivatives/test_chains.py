@@ -124,6 +124,12 @@ def test_a_chain_trades_like_one_contract(tmp_path: Path, wants: str, changes: d
     assert trades(tmp_path / "chain", wants, CHAIN, changes) == alone
 
 
+def test_a_signal_that_ends_at_the_roll_is_newer_than_one_in_the_next_contract(tmp_path: Path) -> None:
+    wants = "Want(1, minutes=960) if hour == 3 + 9 * bar.instrument else last"
+    source = RULE.format(wants=wants, reenters=True).replace(", held=position", "")
+    assert [name for name, _ in bought(tmp_path, source, 100)] == [OLD]
+
+
 def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:
     (tmp_path / "level.txt").write_text("0")
     source = SOURCE.format(feature="close", answer="size + 0 * strength")

@@ -318,6 +318,8 @@ class Carried(msgspec.Struct):
     quantity: Decimal
     entry: Decimal
     """Its average price."""
+    ends_at: int = NEVER
+    """When one of `exits` would have closed it."""
 
     def wanted_by(self, ladder: Ladder) -> tuple[float, Decimal]:
         """Return its fraction and its quantity, or less if the rule or the model has since asked for less."""

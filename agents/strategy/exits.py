@@ -242,6 +242,13 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     return answers
 
 
+def time_up_at(strategy: Strategy, cause: Event, k: int) -> int:
+    """Return when an exit closes the position at any price, or NEVER."""
+    position = strategy.state.exits.positions.get(strategy.view.instruments[k])
+    moves = _moves(strategy, describe(strategy, cause, position)) if position else []
+    return min((move.due for move in moves if isinstance(move, Close)), default=NEVER)
+
+
 def on_book_changed(strategy: Strategy, event: BookChanged) -> Iterator[Event]:
     """Apply the new settings. A position opened without `exits` is left alone: its first fill is unknown."""
     for key, k in strategy.index_of.items():

@@ -64,6 +64,7 @@ def _hand_over(strategy: Strategy, cause: Event, old: int, new: int) -> Iterable
     if spread and roll and roll.quantity and not roll.is_manual:
         with localcontext(CONTEXT):
             signal.carried = _carried(strategy, old, new, spread.amount)
+            signal.carried.ends_at = exits.time_up_at(strategy, cause, old)
     strategy.lock(new, state.signals[old].locked)
     if not strategy.runner or sides[old] is None:
         locked = state.model.answers[old].locked
@@ -158,6 +159,8 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     if not roll.quantity:
         return _end_trade(strategy, event, old, new, roll)
     carried, closed, opened = strategy.state.signals[new].carried, *(strategy.book.instruments[k] for k in (old, new))
+    if carried and carried.ends_at <= event.observed_at:
+        return _end_trade(strategy, event, old, new, replace(roll, is_stopped=True))
     if (objection := _objection(strategy, roll, old, new)) or not carried:
         text = f"{closed.id} was closed, but not rolled into {opened.id}: {objection}"
         alert = strategy.emit(AlertRaised, event, closed.id, severity="warning", text=text)

@@ -130,6 +130,12 @@ def test_a_signal_that_ends_at_the_roll_is_newer_than_one_in_the_next_contract(t
     assert [name for name, _ in bought(tmp_path, source, 100)] == [OLD]
 
 
+@pytest.mark.parametrize(("minutes", "contracts"), [(960, [OLD]), (990, [OLD]), (1020, [OLD]), (1080, [OLD, NEW])])
+def test_a_position_whose_time_is_up_is_not_rolled(tmp_path: Path, minutes: int, contracts: list[str]) -> None:
+    source = RULE.format(wants="LONG if hour == 3 else last", reenters=True)
+    assert [name for name, _ in bought(tmp_path, source, 100, exits={"max_hold_min": minutes})] == contracts
+
+
 def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:
     (tmp_path / "level.txt").write_text("0")
     source = SOURCE.format(feature="close", answer="size + 0 * strength")

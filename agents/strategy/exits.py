@@ -142,6 +142,8 @@ def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduc
 def _add(strategy: Strategy, cause: Event, current: OpenPosition, move: Add) -> Iterable[Event]:
     """Add to a position, once this bar's vote is in. A veto would come too late to cancel the order."""
     position, target, now = current.position, current.position.target_price, cause.observed_at
+    if current.instrument.roll_to and now >= current.instrument.closes_at:
+        return ()  # it stays due in the next contract
     if strategy.view.vote_due(position.index, now):
         position.pauses["add"] = now + BAR_POLL_NS
         return ()

@@ -31,10 +31,10 @@ def wanted(bar, last, held=position):
 """
 
 
-def bought(folder: Path, source: str, later: float, **changes: Any) -> list[tuple[str, int]]:
-    """Return the purchases at a price that goes from 100 to `later` in hour 17."""
+def bought(folder: Path, source: str, later: float, hour: int = 17, **changes: Any) -> list[tuple[str, int]]:
+    """Return the purchases at a price that goes from 100 to `later` in that hour."""
     for name in OLD, NEW:
-        import_bars(folder, name, HOURS, [101.0, 100.0] * 8 + [100.0] + [later] * 13)
+        import_bars(folder, name, HOURS, [101.0, 100.0] * 8 + [100.0] * (hour - 16) + [later] * (30 - hour))
     settings = {"features": {"bar_s": 3600}, "risk": {"order_pct": 10}, **changes}
     book = write_book(folder, [], instruments=CHAIN, **settings)
     (folder / "rule.py").write_text(source)
@@ -134,6 +134,12 @@ def test_a_signal_that_ends_at_the_roll_is_newer_than_one_in_the_next_contract(t
 def test_a_position_whose_time_is_up_is_not_rolled(tmp_path: Path, minutes: int, contracts: list[str]) -> None:
     source = RULE.format(wants="LONG if hour == 3 else last", reenters=True)
     assert [name for name, _ in bought(tmp_path, source, 100, exits={"max_hold_min": minutes})] == contracts
+
+
+def test_an_add_that_is_due_at_the_roll_is_made_in_the_next_contract(tmp_path: Path) -> None:
+    source = RULE.format(wants="Want(1, stop=50) if hour == 15 else last", reenters=True)
+    found = bought(tmp_path, source, 104, hour=19, exits={"add_every_atr": 2})
+    assert [name for name, _ in found] == [OLD, NEW, NEW]
 
 
 def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:

@@ -233,6 +233,7 @@ class Strategy(Agent[StrategyState]):
         target = newer.target or (max(float(position.target_price), tick) if position.target_price else 0.0)
         return replace(
             draft,
+            reason=next((f"roll from {x.id}" for x in self.book.instruments if x.roll_to == draft.key), draft.reason),
             max_quantity=plain(carried.wanted_by(ladder)[1]),
             is_sized=True,
             stop_price=max(side * stop, tick) if stop > -inf else None,

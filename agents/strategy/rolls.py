@@ -12,8 +12,10 @@ from decimal import Decimal, localcontext
 
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.money import CONTEXT, ZERO, divide, magnitude, multiply
 from quorum.agents.common.position import sign
+from quorum.agents.common.records import SEEN_KIND
 from quorum.agents.common.rejections import When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import Roll
@@ -21,7 +23,7 @@ from quorum.agents.state.strategy import Carried, ExitMemory
 from quorum.agents.strategy import exits, ladders, model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
@@ -169,8 +171,17 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     carried.quantity = divide(multiply(most, closed.multiplier), opened.multiplier)
     if was := strategy.state.exits.positions.get(event.key):  # a reduction may have filled meanwhile
         carried.position.fraction = min(carried.position.fraction, was.fraction)
+    if _awaits_bar(strategy, new, event.observed_at):
+        return ()  # `gap` proposes it with that bar
     _, quantity = carried.wanted_by(strategy.state.ladders.of[new])
-    return close_gap(strategy, new, event, f"roll from {closed.id}", Size(carried.position.side, quantity))
+    return close_gap(strategy, new, event, size=Size(carried.position.side, quantity))
+
+
+def _awaits_bar(strategy: Strategy, k: int, now: int) -> bool:
+    """Return whether the price is stale only because a fill precedes the bar of its moment."""
+    view = strategy.view
+    is_bar = view.market.seen.item(k, SEEN_KIND) == BAR
+    return is_bar and view.risk.limits.max_price_age_s * NS_PER_S < view.price_age(k, now) <= view.bar_ns
 
 
 def _objection(strategy: Strategy, roll: Roll, old: int, new: int) -> str:

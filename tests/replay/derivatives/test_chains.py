@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from tests.cli.markets import import_bars, summary_of, write_book
 from tests.replay.test_currencies import logged
@@ -153,9 +154,10 @@ def test_a_lesson_does_not_judge_a_roll(tmp_path: Path) -> None:
     assert bought(tmp_path, source, 100, lessons=lessons) == [(OLD, 100), (NEW, 100)]
 
 
-def test_a_roll_that_is_refused_at_first_stays_no_larger(tmp_path: Path) -> None:
+def test_a_roll_that_awaits_its_bar_is_proposed_once_and_stays_no_larger(tmp_path: Path) -> None:
     source, risk = RULE.format(wants="hour >= 3", reenters=True), {"order_pct": 10, "max_price_age_s": 300}
     assert bought(tmp_path, source, 50, risk=risk) == [(OLD, 100), (NEW, 100)]
+    assert [x.reason for x in logged(tmp_path, "proposals", TradeProposed) if x.key == NEW] == [f"roll from {OLD}"]
 
 
 @pytest.mark.parametrize(

@@ -86,6 +86,7 @@ class PaperState(msgspec.Struct, frozen=True):
     offsets: Offsets
     ended: list[str] = []
     is_moving: bool = False
+    unbooked: dict[str, int] = {}
 
 
 class PaperBook:
@@ -126,6 +127,10 @@ class PaperBook:
         self._produced: set[str] = set()
         self._ended: set[str] = set()
         """Orders whose last answer was already produced, and has not been generated again since."""
+        self.unbooked: dict[str, int] = {}
+        """Checksums of the exchange's answers that the journal has not shown yet, by id."""
+        self.has_diverged = False
+        """Whether the journal has shown an answer that the exchange did not give, so that the book differs from it."""
 
     def _apply_settings(self, book: Book) -> None:
         """Switch to these settings, keeping the exchange's state."""
@@ -259,17 +264,22 @@ class PaperBook:
             elif type(entry) in MARKET_EVENTS:
                 self._rows.append(entry)
             else:
-                self._process_rows()
-                self._emit_due(entry.observed_at)
-                self.is_moving &= type(entry) is not ClockTicked
-                if type(entry) is FundingSettled:
-                    self._queue_answers(self.exchange.on_funding(entry))
+                self._follow_entry(entry)
             self.seq, self.now = entry.seq, entry.observed_at
             if entry.seq in orders:
                 self._process_rows()
                 self._execute(orders.pop(entry.seq))
             if isinstance(entry, Command) and self._exchange:
                 self._exchange.hasten_cancels(entry.observed_at)  # also those that the backlog before it has caused
+
+    def _follow_entry(self, entry: Event) -> None:
+        self._process_rows()
+        self._emit_due(entry.observed_at)
+        self.is_moving &= type(entry) is not ClockTicked
+        if type(entry) is FundingSettled:
+            self._queue_answers(self.exchange.on_funding(entry))
+        elif isinstance(entry, Answer) and not self._is_real:
+            self.has_diverged |= self.unbooked.pop(entry.id, None) != _checksum(entry)
 
     def _follow_decision(self, seq: int) -> None:
         _, answer = self._decisions.pop(seq)
@@ -324,7 +334,10 @@ class PaperBook:
     def _queue_answers(self, answers: Iterable[Event]) -> None:
         """Hold answers back until their time, except those already produced."""
         for answer in cast("Iterable[Answer]", answers):
-            if not self._is_real and self._is_new(answer):  # a real account earns no simulated interest
+            if self._is_real:  # a real account earns no simulated interest
+                continue
+            self.unbooked[answer.id] = _checksum(answer)
+            if self._is_new(answer):
                 self._answer_count += 1
                 heappush(self._pending_answers, (answer.observed_at, self._answer_count, answer))
 
@@ -414,6 +427,7 @@ class PaperBook:
             produced=sorted(self._produced),
             ended=sorted(self._ended),
             is_moving=self.is_moving,
+            unbooked=dict(sorted(self.unbooked.items())),
             offsets=self.resume_offsets(next_offsets),
         )
         data = zlib.compress(msgspec.msgpack.encode(state), COMPRESSION)
@@ -440,6 +454,7 @@ class PaperBook:
         held = cast("Iterable[Answer]", map(decode_own, state.held))
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)
+        self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
         self._produced, self._ended = set(state.produced), set(state.ended)
         self.offsets, self.is_moving = state.offsets, state.is_moving
         return True
@@ -459,6 +474,12 @@ class PaperBook:
             snapshot, canceled = exchange_of(desk, orders, now)
             self.exchange.restore(snapshot)
             self._queue_answers(canceled)
+
+
+def _checksum(answer: Answer) -> int:
+    """Return a checksum of what an answer does to an account. Its times are left out: the sequencer may change them."""
+    terms = (getattr(answer, name, "") for name in ("order", "quantity", "price", "fee", "amount"))
+    return zlib.crc32(msgspec.json.encode([type(answer).__name__, *terms]))
 
 
 def snapshot_key(book: str) -> str:

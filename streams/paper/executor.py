@@ -5,8 +5,8 @@ restores the latest states, reads the fills produced since, and continues withou
 has to be kept in step with the output. An answer dated in the future is held back until its time.
 
 Topics may be deleted and recreated. Lost orders are derived from the journal again, but never written to their topic,
-where another executor could take them for new. If the journal is restored to an earlier point, it continues differently
-from the first time, and the accounts are rebuilt from their books.
+where another executor could take them for new. An account is rebuilt from its book if their histories differ: the
+journal lacks entries that the account reflects, or has an answer that the account did not give.
 """
 
 from __future__ import annotations
@@ -111,6 +111,8 @@ class PaperExecutor(Part):
                 while not self._has_newcomer:
                     yield 0 if self._preset_books or self._is_behind else GATHER_S  # a rehearsal waits for each turn
                     self._turn()
+                    if diverged := [name for name, book in self.books.items() if book.has_diverged]:
+                        yield from self._rebuild(diverged)
             self._save()
             self._snapshots.finish()
             if not self._has_newcomer:
@@ -131,6 +133,10 @@ class PaperExecutor(Part):
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
         bounds = self._bounds()
+        # Answers that were on their way to the journal may be lost for good.
+        cut = {
+            name for name, book in self.books.items() if book.unbooked and book.offsets.fills > bounds[PAPER_FILLS][1]
+        }
         for book in self.books.values():
             offsets = zip(_TOPICS, astuple(book.offsets), strict=True)
             book.offsets = Offsets(*(_resume_offset(topic, offset, bounds) for topic, offset in offsets))
@@ -145,7 +151,7 @@ class PaperExecutor(Part):
         for name, book in self.books.items():
             book.mark_produced(produced[name])
             log.info("book resumed", extra={"book": name, "seq": book.seq, "produced_since": len(produced[name])})
-        if diverged := self._diverged():
+        if diverged := sorted(cut.union(self._diverged())):
             yield from self._rebuild(diverged)
         self._next_offsets = {topic: getattr(self._first_needed(), topic) for topic in self._topics.values()}
 
@@ -177,7 +183,7 @@ class PaperExecutor(Part):
     def _rebuild(self, names: Sequence[str]) -> Turns:
         """Replace accounts by what their books hold at the end of the journal, once that contains all fills."""
         kafka, partition = self._kafka, self._partition
-        log.warning("the journal was restored; accounts are rebuilt once it has all fills", extra={"books": names})
+        log.warning("topics were restored; accounts are rebuilt once the journal has all fills", extra={"books": names})
         while self._has_unjournaled_fills():
             yield JOURNAL_POLL_S
         # Before the journal is read: all that these offsets skip follows from entries that the new accounts reflect.
@@ -189,12 +195,17 @@ class PaperExecutor(Part):
         answers = (each for each in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(each, OrderAnswer))
         has_ended = {answer.order: ends_order(answer) for answer in answers}
         for name, host in hosts.items():
-            derived = (order for order in self._events_from(host, starts[name]) if isinstance(order, OrderRequested))
-            # An order without any answer is open only if it is recent: the answers to older ones have been lost.
+            requests = {order.id: order for order in sent if order.book == name} | self._requests(host, starts[name])
+            working = host.running.desk.view.orders.working if host.running.desk else {}
+            if working.keys() - requests.keys():  # `orders` ends before the desk's state
+                early = BookHost(name, self._preset_books.get(name))
+                start = restore(kafka, partition, {name: early}, 0, since_upgrade=True)[name]
+                requests |= {id: order for id, order in self._requests(early, start).items() if id in working}
+            # An order without any answer is open only if it is working or recent: other answers have been lost.
             orders = {
-                order.id: order
-                for order in (*sent, *derived)
-                if order.book == name and not has_ended.get(order.id, order.seq <= self.books[name].seq)
+                id: order
+                for id, order in requests.items()
+                if not has_ended.get(id, id not in working and order.seq <= self.books[name].seq)
             }
             book = self.books[name] = self._new_book(name)
             book.offsets = ends
@@ -205,6 +216,9 @@ class PaperExecutor(Part):
             else:
                 log.warning("account rebuilt from its book", extra={"book": name, "seq": book.seq})
         self._next_snapshot = 0.0
+
+    def _requests(self, host: BookHost, offset: int) -> dict[str, OrderRequested]:
+        return {each.id: each for each in self._events_from(host, offset) if isinstance(each, OrderRequested)}
 
     def _has_unjournaled_fills(self) -> bool:
         """Offsets alone do not show it, because those of a book that has moved here count a transaction marker."""
@@ -356,7 +370,8 @@ class PaperExecutor(Part):
 
     def _release(self) -> None:
         now = self._clock()
-        ready = [answer for book in self.books.values() for answer in book.release(max(now, book.now))]
+        books = (book for book in self.books.values() if not book.has_diverged)
+        ready = [answer for book in books for answer in book.release(max(now, book.now))]
         if ready:
             self._write(PAPER_FILLS, ready)
             self.fills += len(ready)
@@ -384,7 +399,7 @@ class PaperExecutor(Part):
         """
         offsets = self._current_offsets()
         for book in self.books.values():
-            if book.seq:
+            if book.seq and not book.has_diverged:
                 self._snapshots.save(book.saved(offsets), book.resume_offsets(offsets).journal)
         self._snapshots.poll()
         self._next_snapshot = time.monotonic() + self._snapshot_every_s

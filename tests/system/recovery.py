@@ -91,6 +91,8 @@ def _check_accounts(book: Book, topics: Topics) -> None:
         paper.advance()
         if paper.seq != seq:
             raise ViolationError("unsafe", f"{what} skips records that entry {paper.seq + 1} needs")
+        if paper.has_diverged:
+            raise ViolationError("unsafe", f"{what} would be rebuilt although nothing was lost")
         for answer in paper.release(NEVER - 1):
             raise ViolationError("unsafe", f"{what} would add {answer.id} to complete fills")
 

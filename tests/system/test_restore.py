@@ -24,7 +24,7 @@ from quorum.schemas.base import NS_PER_MS, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
-from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
@@ -172,6 +172,17 @@ def check_agreement(executor: PaperExecutor) -> Decimal:
         *exchange.held[0].orders
     }
     return filled(answers)
+
+
+def booked(executor: PaperExecutor) -> Decimal:
+    """Do the same for book and exchange alone, if the topics have lost records."""
+    desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
+    assert desk is not None
+    exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
+    assert desk.view.portfolio.positions[0].quantity == exchange.held[0].quantity
+    assert desk.view.portfolio.cash == BOOK.cash - exchange.net_outflow
+    assert desk.view.orders.working.keys() == exchange.held[0].orders.keys()
+    return exchange.held[0].quantity
 
 
 def restored(stage: Stage, *, lost_s: int, has_saved: bool, late_s: int) -> None:
@@ -397,5 +408,91 @@ def test_an_unfinished_kill_names_the_orders_that_it_waits_for() -> None:
             left = command(KafkaLog(KAFKA), kill, 5, sign=False).left
         stop = events(ORDERS)[0]
         assert f"the stop to {stop.side} {stop.quantity:f} {BTC} (order {stop.id})" in left
+
+    Stage().play(scene)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize(
+    "lagging",
+    [
+        (ORDERS, PAPER_FILLS, ACCOUNTS, PROGRESS, SNAPSHOTS),
+        *(
+            pytest.param(topics, marks=pytest.mark.slow)
+            for topics in (
+                (ORDERS, ACCOUNTS, PROGRESS, SNAPSHOTS),
+                (ORDERS, PAPER_FILLS, ACCOUNTS),
+                (ORDERS, ACCOUNTS),
+                (PAPER_FILLS, ACCOUNTS),
+                (ORDERS, PAPER_FILLS),
+            )
+        ),
+    ],
+    ids="+".join,
+)
+def test_a_position_can_be_closed_if_the_journal_is_newer_than_other_topics(
+    lagging: Sequence[str], is_killed: bool
+) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(3)
+        ends = {topic: stage.end(topic) for topic in lagging}
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            while not (held := filled(events(PAPER_FILLS))):
+                stage.trade(1)
+            stage.kernel.sleep(2)
+        (stop,) = (each for each in events(ORDERS) if each.role == "stop")
+        for topic, end in ends.items():
+            stage.cut(topic, end)
+        stage.kernel.sleep(120)  # an entry that is sent again has expired
+        with stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(2)  # it may write before the sequencer has seen where `paper-fills` ends
+            with stage.deciding():
+                stage.kernel.sleep(13)
+                if is_killed:
+                    stage.command(KillSwitchPulled, operator="test", reason="test")
+                else:
+                    stage.trade(1, 990 if held > 0 else 1_010)
+                    stage.command(BookPaused, operator="test", reason="test")
+                stage.trade(4, 1_000.5 if is_killed else 990 if held > 0 else 1_010)
+        assert booked(executor) == 0
+        assert is_killed or filled([each for each in events(PAPER_FILLS) if each.order == stop.id]) == -held
+
+    Stage().play(scene)
+
+
+def test_a_rebuilt_account_has_a_stop_that_only_the_journal_and_the_states_know() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            with stage.running(PaperExecutor(KAFKA, N)):
+                while not filled(events(PAPER_FILLS)):
+                    stage.trade(1)
+            stage.kernel.sleep(2)
+        journal, stop = stage.end(JOURNAL), events(ORDERS)[0]
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(3)
+        for topic, end in {JOURNAL: journal, ORDERS: 0, PAPER_FILLS: 0}.items():
+            stage.cut(topic, end)
+        with stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(2)
+        assert booked(executor) != 0
+        assert stop.id in unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState).held[0].orders
+
+    Stage().play(scene)
+
+
+def test_an_account_forgets_a_fill_that_neither_the_journal_nor_its_topic_has() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            while not events(ORDERS):
+                stage.trade(1)
+            stage.trade(2)
+        with stage.running(PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(2)
+        assert filled(events(PAPER_FILLS))
+        stage.cut(PAPER_FILLS, 0)
+        with stage.deciding(), stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(4)
+        assert booked(executor) == 0
 
     Stage().play(scene)

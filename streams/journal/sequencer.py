@@ -224,6 +224,7 @@ class Sequencer(Part):
         self._journal.rewind_replaced_fills(self._books, recalled, self._steady())
         if self._journal.rewind_replaced_commands(self._books, recalled, self._steady()):
             self._alerts += [loss_alert(CONTROL, book, self._steady()) for book in self._books]
+            self._write([])  # a partition without books takes no turn that would save the offset
 
     def _mark_fills(self) -> None:
         """Save where the fills end before a book's first entry, because the book reads them from there.

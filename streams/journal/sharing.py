@@ -18,6 +18,7 @@ from itertools import chain, islice
 from operator import le
 from typing import Literal
 
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
 from quorum.streams.journal.intake import Head
@@ -179,10 +180,15 @@ class Subscription:
         return [(topic, n, max(end - taken[topic, n], 0)) for topic, n, end in self._reader.fetched_ends if end >= 0]
 
     def _choose_reader(self) -> None:
-        """Move to a reader with at least as many sequencers, if there is one here. Replace one that is of no use."""
+        """Move to a reader with at least as many sequencers, if there is one here. Replace one that has run ahead.
+
+        Raises KafkaError if ours has failed: a topic may have been replaced, so the offsets have to be checked.
+        """
         own = self._reader
+        if own.has_failed:
+            raise KafkaError("reading the inputs has failed in another sequencer of this worker, whose error says why")
         with self._readers.lock:
-            is_lost = own.has_failed or own.taken[self] < own.dropped
+            is_lost = own.taken[self] < own.dropped
             others = (each for each in self._readers.open if each is not own and each.inputs.topics == self._topics)
             larger = (each for each in others if is_lost or len(each.taken) >= len(own.taken))
             other = next((each for each in larger if each.covers(self._position)), None)

@@ -27,7 +27,7 @@ from quorum.streams.journal.landmarks import Landmarks, advanced, pinned
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader, await_commits, backwards, bounds, newest_position, offset_at, read_back
 from quorum.streams.kafka.records import JournalRecord, read_own
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import Position, frame_headers, pack
 
@@ -136,7 +136,7 @@ class Journal(Entries):
         with suppress(BlockedError):  # `Inputs` reports it
             for record in reversed([*read_back(self._kafka, CONTROL, 0, first, start)]):
                 command = read_own(record, Command)
-                if command is None:
+                if command is None or partition_of(command.key) != self._partition:
                     continue
                 if command.observed_at < since or identity_of(CONTROL, "", command.id) in known:
                     break

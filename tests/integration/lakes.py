@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from random import Random
 
@@ -21,6 +21,7 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode
+from quorum.schemas.errors import RecreatedError
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 from quorum.schemas.wire import headers_of, key_of
@@ -178,7 +179,9 @@ def archiving(kafka: Kafka, store: Store, every_s: float = 0.2, topics: tuple[st
 
     def run() -> None:
         try:
-            Archiver(kafka, store, health=health, topics=topics, every_s=every_s).run(stopping)
+            while not stopping.is_set():
+                with suppress(RecreatedError):  # a worker starts it again too
+                    Archiver(kafka, store, health=health, topics=topics, every_s=every_s).run(stopping)
         except BaseException as error:  # noqa: BLE001 - asserted below
             failed.append(error)
 

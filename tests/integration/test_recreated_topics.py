@@ -102,7 +102,12 @@ def test_going_back_repeats_no_older_command(kafka: Kafka) -> None:
     journal.open()
     journal.write([journal.entry(command("journaled", age_s=60), ALPHA.name)])
     old = [command("misdated"), command("old", BookResumed, age_s=120), command("journaled")]
-    new = [command("resume", BookResumed), command("other", book="beta"), command("pause", BookPaused), command("kill")]
+    new = [
+        command("resume", BookResumed),
+        command("other", age_s=120, book="beta"),
+        command("pause", BookPaused),
+        command("kill"),
+    ]
     send(kafka, old + new)
     recalled = journal.open()
     for read, resumes_at in [(2, 2), (3, 3), (5, 5), (7, 5), (8, 3)]:

@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from random import Random
+from unittest.mock import patch
 
 import msgspec
 import pytest
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import KafkaError, RecreatedError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.journal import inputs, sharing
 from quorum.streams.journal.intake import head_of
@@ -211,5 +212,21 @@ def test_the_lag_counts_the_offsets_left_where_the_end_is_known(monkeypatch: pyt
             follower.turn(2)
             assert follower.inputs.lags() == [(TICKS.name, 0, lag)]
             follower.inputs.close()
+
+    stage.run(follow)
+
+
+def test_a_failed_read_ends_every_sequencer_that_shares_it() -> None:
+    stage = Stage(1)
+
+    def follow() -> None:
+        first, other = Follower(stage, "A"), Follower(stage, "B")
+        for follower in (first, other):
+            follower.begin()
+            follower.turn()
+        with patch.object(inputs.Inputs, "poll", side_effect=RecreatedError), pytest.raises(RecreatedError):
+            first.turn()
+        with pytest.raises(KafkaError):  # or it would use its offsets in the new topic
+            other.turn()
 
     stage.run(follow)

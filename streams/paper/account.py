@@ -87,6 +87,7 @@ class PaperState(msgspec.Struct, frozen=True):
     ended: list[str] = []
     is_moving: bool = False
     unbooked: dict[str, int] = {}
+    knows_unbooked: bool = False
 
 
 class PaperBook:
@@ -129,6 +130,8 @@ class PaperBook:
         """Orders whose last answer was already produced, and has not been generated again since."""
         self.unbooked: dict[str, int] = {}
         """Checksums of the exchange's answers that the journal has not shown yet, by id."""
+        self._knows_unbooked = True
+        """An older version's state lacks the answers that were on their way. They precede the first known one."""
         self.has_diverged = False
         """Whether the journal has shown an answer that the exchange did not give, so that the book differs from it."""
 
@@ -279,7 +282,8 @@ class PaperBook:
         if type(entry) is FundingSettled:
             self._queue_answers(self.exchange.on_funding(entry))
         elif isinstance(entry, Answer) and not self._is_real:
-            self.has_diverged |= self.unbooked.pop(entry.id, None) != _checksum(entry)
+            self._knows_unbooked |= entry.id in self.unbooked
+            self.has_diverged |= self._knows_unbooked and self.unbooked.pop(entry.id, None) != _checksum(entry)
 
     def _follow_decision(self, seq: int) -> None:
         _, answer = self._decisions.pop(seq)
@@ -428,6 +432,7 @@ class PaperBook:
             ended=sorted(self._ended),
             is_moving=self.is_moving,
             unbooked=dict(sorted(self.unbooked.items())),
+            knows_unbooked=self._knows_unbooked,
             offsets=self.resume_offsets(next_offsets),
         )
         data = zlib.compress(msgspec.msgpack.encode(state), COMPRESSION)
@@ -455,6 +460,7 @@ class PaperBook:
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)
         self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
+        self._knows_unbooked = state.knows_unbooked
         self._produced, self._ended = set(state.produced), set(state.ended)
         self.offsets, self.is_moving = state.offsets, state.is_moving
         return True

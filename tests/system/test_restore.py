@@ -11,6 +11,7 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, cast
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -25,7 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
-from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
+from quorum.schemas.events.execution import FundingPaid, OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
@@ -46,6 +47,7 @@ from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.paper.rebuild import REBUILT
 from quorum.streams.supervision import Part, Turns, until_stopped
 from tests.executor.world import ACCOUNT
 from tests.system import threads
@@ -494,5 +496,39 @@ def test_an_account_forgets_a_fill_that_neither_the_journal_nor_its_topic_has() 
         with stage.deciding(), stage.running(executor := PaperExecutor(KAFKA, N)):
             stage.kernel.sleep(4)
         assert booked(executor) == 0
+
+    Stage().play(scene)
+
+
+@pytest.mark.parametrize("restarts", [0, 1])
+def test_an_upgrade_keeps_an_account_whose_answers_are_on_their_way(restarts: int) -> None:
+    def without_checksums(**fields: object) -> dict[str, object]:
+        return {name: value for name, value in fields.items() if name not in ("unbooked", "knows_unbooked")}
+
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            while not events(ORDERS):
+                stage.trade(1)
+        with (
+            patch("quorum.streams.paper.account.PaperState", without_checksums),
+            stage.running(PaperExecutor(KAFKA, N)),
+        ):
+            stage.kernel.sleep(1)
+        assert events(PAPER_FILLS)
+        for _ in range(restarts):
+            with stage.running(PaperExecutor(KAFKA, N)):
+                stage.kernel.sleep(1)
+        with stage.deciding(), stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(2)
+            stage.trade(2)
+            assert REBUILT not in [getattr(each, "reason", "") for each in events(PAPER_FILLS)]
+            assert check_agreement(executor)
+            now = stage.kernel.now
+            stage.send(
+                PAPER_FILLS,
+                FundingPaid(id="unknown", key=BTC, book=BOOK.name, amount=Decimal(1), occurred_at=now, observed_at=now),
+            )
+            stage.kernel.sleep(4)
+        booked(executor)
 
     Stage().play(scene)

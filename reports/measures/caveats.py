@@ -114,7 +114,7 @@ def _of_execution(book: Book) -> Iterator[str]:
     if any(each.roll_to for each in book.instruments):
         yield (
             "A roll enters the next contract once its exit has filled. On bars, it is out of the market for one bar,"
-            " and a rule's limit exits and reversals miss the next one too."
+            " and a rule's resting orders miss the next one too."
         )
     if book.execution.route:
         yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."

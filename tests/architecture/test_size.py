@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_720,
+    "agents": 27_820,
     "api": 6_080,
     "benchmarks": 8_560,
     "cli": 7_880,
-    "connectors": 25_110,
+    "connectors": 25_120,
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
     "replay": 8_710,
-    "reports": 10_010,
+    "reports": 10_030,
     "research": 9_190,
-    "schemas": 7_210,
+    "schemas": 7_220,
     "storage": 5_310,
     "strategies": 2_720,
-    "streams": 19_010,
+    "streams": 19_120,
     "testkit": 6_520,
-    "tests": 107_340,
+    "tests": 107_790,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

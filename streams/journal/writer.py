@@ -24,8 +24,9 @@ from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.journal.entries import Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.journal.landmarks import Landmarks, advanced, pinned
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader, await_commits, backwards, bounds, newest_position, offset_at, read_back
+from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, offset_at, read_back
 from quorum.streams.kafka.records import JournalRecord, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -129,7 +130,7 @@ class Journal(Entries):
         at = self.offsets.get(CONTROL, {}).get("0")
         if not (at and self.last):
             return False
-        _, end = bounds(self._kafka, CONTROL, 0)
+        _, end = bounds_of(self._kafka, [(CONTROL, 0)])[CONTROL, 0]
         has_shrunk, start, known = end < at, min(at, end), set(recalled)
         since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
         first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)

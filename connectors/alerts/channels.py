@@ -12,7 +12,7 @@ from email.message import EmailMessage
 from email.utils import formatdate
 from functools import partial
 
-import orjson
+import msgspec
 
 from quorum.connectors.alerts import routes
 from quorum.connectors.alerts.message import Message
@@ -78,14 +78,15 @@ def _slack(url: str, message: Message) -> None:
         link = {"type": "mrkdwn", "text": f"<{escaped(message.link)}|Confirm or decline>"}
         blocks.append({"type": "section", "text": link})
     unfurl = {"unfurl_links": False, "unfurl_media": False}
-    request(url, orjson.dumps({"text": escaped(message.title), "blocks": blocks, **unfurl}))
+    request(url, msgspec.json.encode({"text": escaped(message.title), "blocks": blocks, **unfurl}))
 
 
 def _discord(url: str, message: Message) -> None:
     quoted = f"{message.title}\n{message.body}".replace("`", "'")  # Discord formats nothing in a code block
     content = f"```\n{quoted}\n```" + (f"Confirm or decline: <{message.link}>" if message.link else "")
     body = {"content": content, "allowed_mentions": {"parse": []}, "flags": _SUPPRESS_EMBEDS}
-    request(f"{url}{'&' if '?' in url else '?'}wait=true", orjson.dumps(body))  # otherwise Discord hides failures
+    confirmed = f"{url}{'&' if '?' in url else '?'}wait=true"  # otherwise Discord hides failures
+    request(confirmed, msgspec.json.encode(body))
 
 
 def _telegram(token: str, chat: int | str, message: Message) -> None:
@@ -93,7 +94,7 @@ def _telegram(token: str, chat: int | str, message: Message) -> None:
     if message.link:
         text += f'\n<a href="{html.escape(message.link)}">Confirm or decline</a>'
     body = {"chat_id": chat, "text": text, "parse_mode": "HTML", "link_preview_options": {"is_disabled": True}}
-    request(f"{TELEGRAM}/bot{token}/sendMessage", orjson.dumps(body))
+    request(f"{TELEGRAM}/bot{token}/sendMessage", msgspec.json.encode(body))
 
 
 def _pagerduty(key: str, region: str, message: Message) -> None:
@@ -111,7 +112,7 @@ def _pagerduty(key: str, region: str, message: Message) -> None:
         },
         "links": [{"href": message.link, "text": "Confirm or decline"}] if message.link else [],
     }
-    request(f"{PAGERDUTY[region]}/v2/enqueue", orjson.dumps(body))
+    request(f"{PAGERDUTY[region]}/v2/enqueue", msgspec.json.encode(body))
 
 
 def _sns(topic: SnsTopic, message: Message, *, is_fifo: bool) -> None:
@@ -129,7 +130,7 @@ def _webhook(url: str, secret: str, message: Message) -> None:
     notice = message.notice
     names = ("id", "kind", "severity", "book", "occurred_at", "incident", "resolves")
     fields = {name: getattr(notice, name) for name in names}
-    body = orjson.dumps(fields | {"title": message.title, "text": message.body, "link": message.link})
+    body = msgspec.json.encode(fields | {"title": message.title, "text": message.body, "link": message.link})
     timestamp = str(int(time.time()))
     signed = {TIMESTAMP: timestamp, SIGNATURE: sign(secret, timestamp, body)} if secret else {}
     request(url, body, {"Idempotency-Key": notice.id, **signed})

@@ -17,7 +17,7 @@ from ipaddress import ip_address
 from logging import getLogger
 from urllib.parse import urlsplit
 
-import orjson
+import msgspec
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
@@ -106,4 +106,4 @@ def _metrics() -> web.Response:
 
 
 def _answer(good: bool, page: dict[str, object]) -> web.Response:  # noqa: FBT001 - private
-    return web.Response(body=orjson.dumps(page), status=200 if good else 503, content_type="application/json")
+    return web.Response(body=msgspec.json.encode(page), status=200 if good else 503, content_type="application/json")

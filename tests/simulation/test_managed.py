@@ -31,6 +31,26 @@ def came_of(seed: int) -> Run:
     return run(managed_scenario_of(seed))
 
 
+@cache
+def with_only(**exits: Any) -> list[Run]:
+    scenarios = (came_of(seed).scenario for seed in range(4))
+    return [run(each._replace(book=replace(each.book, exits=ExitSettings(**exits)))) for each in scenarios]
+
+
+def orders_of(runs: list[Run]) -> list[list[OrderRequested]]:
+    return [all_of(OrderRequested, each.events) for each in runs]
+
+
+def one_by_one_with_restarts(bulk: Run) -> list[Event]:
+    desk, log = Desk(bulk.scenario.book, REPLAY), list[Event]()
+    for entry in (event for event in bulk.events if type(event) in INPUTS):
+        log += [entry, *desk.apply(entry)]
+        if entry.seq % 17 == 0:
+            saved, desk = desk.snapshot(), Desk(bulk.scenario.book, REPLAY)
+            desk.restore(saved)
+    return log
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_exit_or_add_breaks_an_invariant(seed: int) -> None:
     scenario, events = came_of(seed)
@@ -40,30 +60,27 @@ def test_no_exit_or_add_breaks_an_invariant(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", sampled(range(15), 3))
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) -> None:
-    scenario, events = came_of(seed)
-    desk, log = Desk(scenario.book, REPLAY), list[Event]()
-    for entry in (event for event in events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 17 == 0:
-            saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
-            desk.restore(saved)
-    assert log == events
+    assert one_by_one_with_restarts(came_of(seed)) == came_of(seed).events
+
+
+@pytest.mark.parametrize("setting", EXITS)
+def test_each_exit_of_the_table_keeps_the_invariants_and_survives_restarts(setting: str) -> None:
+    runs = with_only(**{setting: VALUES.get(setting, 1)})
+    changed = [each for each, plain in zip(runs, with_only(), strict=True) if orders_of([each]) != orders_of([plain])]
+    assert changed, "the exit never acted; add a better setting to VALUES"
+    assert [violations(scenario.book, events) for scenario, events in changed] == [[]] * len(changed)
+    assert one_by_one_with_restarts(changed[0]) == changed[0].events
 
 
 @pytest.mark.parametrize("setting", [setting for setting, row in EXITS.items() if row.plans_ahead])
 def test_an_exit_that_plans_ahead_trades_as_if_it_saw_every_price(
     setting: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def orders(**exits: Any) -> list[list[OrderRequested]]:
-        scenarios = (came_of(seed).scenario for seed in range(4))
-        runs = (run(each._replace(book=replace(each.book, exits=ExitSettings(**exits)))) for each in scenarios)
-        return [all_of(OrderRequested, each.events) for each in runs]
-
     on = {setting: VALUES.get(setting, 1)}
-    skipping = orders(**on)
+    skipping = orders_of(with_only(**on))
     monkeypatch.setitem(EXITS, setting, EXITS[setting]._replace(plans_ahead=False))
-    assert orders(**on) == skipping, "the exit does not yield all its moves in advance; remove plans_ahead"
-    assert orders() != skipping, "the exit never acted; add a better setting to VALUES"
+    stepping = orders_of(with_only.__wrapped__(**on))
+    assert stepping == skipping, "the exit does not yield all its moves in advance; remove plans_ahead"
 
 
 def test_the_seeds_cover_adds_and_every_kind_of_exit() -> None:

@@ -3,8 +3,8 @@
 `close_gap` is the one way from a target to a proposal: for an entry, an exit, a reversal, a resize, a roll, or to obey
 a constraint.
 
-- A lasting target is a range of sides, so prices alone never open a gap.
-- A quantity is not a lasting target: it leads to one proposal when a caller passes a `Size`, and is not remembered.
+- A lasting target names the allowed sides, not a quantity, so a change of price alone proposes no trade.
+- A caller that wants a quantity passes a `Size`. That leads to one proposal, and is not remembered.
 - After a stop or a take-profit, the side is locked until there is a new signal.
 - The strictest constraint counts, and none holds back a reduction.
 - Once a proposal is approved or awaits confirmation, a second run proposes nothing.
@@ -93,7 +93,7 @@ def close_gap(
 def _wait_for_model(strategy: Strategy, k: int, cause: Event, draft: TradeProposed) -> bool:
     """Let an increase wait if the model has yet to answer the newest bar, and return whether it does.
 
-    A replay omits repeated answers and lets none expire, so there the wait ends `LATENCY_NS` after the bar.
+    In a replay, an unchanged prediction emits no event, so the wait ends `LATENCY_NS` after the bar.
     """
     view, last = strategy.view, strategy.state.model.answers[k]
     until = view.market.seen.item(k, SEEN_AT) + LATENCY_NS if last.due == NEVER else NEVER

@@ -163,7 +163,7 @@ def _conclude(
 ) -> Sequence[Event]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
     state, taken = voting.state.consensus, [*filter(takes_side, filter(None, question.votes.values()))]
-    if question_id not in state.open:  # another that the same event has decided supersedes it
+    if question_id not in state.open:  # this event has decided a newer question, which closed this one
         return ()
     has_quorum, is_waiting = _suffice(voting, taken), not (time_is_up or all(question.votes.values()))
     if has_quorum and question.universe:
@@ -186,7 +186,7 @@ def _conclude(
 
 
 def _supersede(voting: Voting, cause: Event, decided: OpenQuestion) -> Iterator[Event]:
-    """End the older questions about the same instrument. Their votes would replace one that knew more."""
+    """End the older questions about the same instrument. Their late results would replace a vote on newer data."""
     state, screen, name = voting.state.consensus, voting.state.screen, decided.instrument
     ended: dict[str, tuple[Vote, ...]] = {}
     for key, question in [*state.open.items()] if state.due < decided.deadline_at else ():

@@ -142,7 +142,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
 
 
 def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
-    """Extend a breaker whose time is up if its limit has been broken since, or if it has a position to close."""
+    """Keep an expired breaker open if its limit was broken again, or if it is still closing a position."""
     view, now, breaker, last = risk.view, event.observed_at, opened.reason, opened.last_breach
     is_same_day = breaker == "daily_loss" and risk.book.breakers.reset(breaker) == "cooldown"
     if is_same_day and view.loss_pct(DAY_START) > risk.loss_limits.daily_loss:

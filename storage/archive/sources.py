@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cached_property
-from hashlib import file_digest, sha256
+from hashlib import sha256
 
 import msgspec
 import numpy as np
@@ -22,6 +22,7 @@ from quorum import jit
 from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.frame import Columns, Frame, Published
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
+from quorum.connectors.files.plain import file_sha256
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
 from quorum.connectors.importers.report import Report
 from quorum.schemas.base import MARKET, Event
@@ -319,8 +320,7 @@ class Archive:
         if known is None:
             with file.opened() as opened:
                 opened.fetch([(0, file.size)])
-                with opened.path.open("rb") as stream:
-                    known = file_digest(stream, "sha256").hexdigest()
+                known = file_sha256(opened.path)
         self._digests[file.name] = known
         return known
 

@@ -119,7 +119,7 @@ def _settings_text(book: Book) -> str:
     return settings
 
 
-def request_changes(event_log: EventLog, books: Iterable[Book], operator: str, reason: str = "") -> None:
+def request_changes(event_log: EventLog, books: Iterable[Book], operator: str) -> None:
     """Request new settings for books. They apply once the sequencer and the desk have processed the request."""
-    requests = [change_request(book, operator, reason) for book in books]
+    requests = [change_request(book, operator) for book in books]
     event_log.publisher().publish(signed(request, event_log) for request in requests)

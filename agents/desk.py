@@ -36,7 +36,7 @@ from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.state.agent import Agent, Handler
 from quorum.agents.state.optional import STATEFUL, in_use
 from quorum.agents.state.view import View
-from quorum.agents.strategy import exits, gap, rule, weights
+from quorum.agents.strategy import exits, gap, rolls, rule, weights
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.runner import RuleRunner
 from quorum.agents.voting.agent import Voting
@@ -347,7 +347,9 @@ class Desk:
         strategy, risk, agent = self.strategy, self.risk, self.strategy.name
         try:
             answers = rule.answer(strategy, event) if by_rule else []
-            if bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
+            if bits & WAKES_STRATEGY and strategy.successors and (ended := rolls.on_bar(strategy, k, event)):
+                answers += ended
+            elif bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
                 answers += gap.on_bar(strategy, k, event)
                 if strategy.portfolio:
                     weights.on_bar(strategy, k, event)

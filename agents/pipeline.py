@@ -12,7 +12,7 @@ A handler sees what earlier ones have written. So breakers come before whatever 
 
 Ticks and bars bypass the table, as most cause no event. For one that does, `Desk.apply_row` takes these steps:
 1. It updates prices, indicators and rolling windows.
-2. It calls the strategy: `rule.answer`, `gap.on_bar`, `weights.on_bar`.
+2. It calls the strategy: `rule.answer`, `rolls.on_bar`, `gap.on_bar`, `weights.on_bar`.
 3. It calls the breakers, `losses.on_row` and `rolling.on_row`, and only then dispatches the answers of both.
 4. It calls `exits.on_price`, and then `LAST`.
 """

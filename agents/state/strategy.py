@@ -319,7 +319,7 @@ class Carried(msgspec.Struct):
     entry: Decimal
     """Its average price."""
     ends_at: int = NEVER
-    """When one of `exits` would have closed it."""
+    """When one of `exits` would have closed it, or when a bar has reached its stop or target."""
 
     def wanted_by(self, ladder: Ladder) -> tuple[float, Decimal]:
         """Return its fraction and its quantity, or less if the rule or the model has since asked for less."""
@@ -329,7 +329,7 @@ class Carried(msgspec.Struct):
 
 
 class ExitsState(Timed, kw_only=True):
-    """`due` is the earliest of `positions`."""
+    """`due` is the earliest of `positions`, and of the time limits of those that are being rolled."""
 
     by_instrument = ("levels",)
 

@@ -82,6 +82,8 @@ class Strategy(Agent[StrategyState]):
         """Name of the strategy file with the rule or the model; empty if the book has none."""
         self.has_model = model is not None
         self.has_futures = any(each.expiry for each in book.instruments)
+        self.successors = [self.index_of[each.roll_to] for each in book.instruments if each.roll_to]
+        """The futures that others are rolled into."""
         self.runner: RuleRunner | None = None
         """Evaluates the rule of that file. A model runs elsewhere."""
         self.portfolio: tuple[Allocation | None, Timetable] | None = None

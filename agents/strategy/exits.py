@@ -454,8 +454,10 @@ def _close_leftover(strategy: Strategy, cause: Event, position: ManagedPosition)
 
 
 def _reset_due(strategy: Strategy, cause: Event) -> None:
-    state = strategy.state.exits
-    state.due = max(min((each.due for each in state.positions.values()), default=NEVER), cause.observed_at)
+    state, now = strategy.state.exits, cause.observed_at
+    rolled = (strategy.state.signals[k].carried for k in strategy.successors)
+    times = [each.due for each in state.positions.values()] + [x.ends_at for x in rolled if x and x.ends_at > now]
+    state.due = max(min(times, default=NEVER), now)
 
 
 def _price(strategy: Strategy, position: ManagedPosition) -> float:

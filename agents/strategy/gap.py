@@ -169,7 +169,8 @@ def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
     is_listening = strategy.portfolio and strategy.state.weights.is_listening
     for k in view.changed:
         expected, side, from_bar = next_side(strategy, k, view.orders.sides[k])
-        wake[k, 0] = 0 if is_listening or side != expected or _has_turned(strategy, k) else from_bar
+        needs_every_bar = is_listening or side != expected or strategy.state.signals[k].carried
+        wake[k, 0] = 0 if needs_every_bar or _has_turned(strategy, k) else from_bar
         for rung in strategy.state.ladders.of[k].rungs:
             if rung.from_bar and view.bars(k) < rung.from_bar < wake[k, 0]:
                 wake[k, 0] = rung.from_bar

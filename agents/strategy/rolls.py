@@ -30,9 +30,11 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised
 
 ENDED = "its trade has ended in the last contract"
+ENDED_BETWEEN = "the stop, target or time limit of its trade came during the roll"
 _SHORT_WAITS = When.NEXT_BAR, When.OTHER_BARS, When.EXIT, When.OPEN, When.NOT_REFUSED
 
 
@@ -45,12 +47,14 @@ def successor(strategy: Strategy, k: int) -> int | None:
 
 
 def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
-    """Close the futures that risk has just begun to keep flat, and hand their trades over."""
+    """Close the futures that risk has just begun to keep flat, hand their trades over, and end those out of time."""
     names = [each.instrument for each in strategy.view.risk.set_by("expiry") if each.since == event.observed_at]
     answers = close_gaps(strategy, names, event)
     for old in map(strategy.index_of.__getitem__, names):
         if (new := successor(strategy, old)) is not None:
             answers += _hand_over(strategy, event, old, new)
+    for k in strategy.successors:
+        answers += _end_if_over(strategy, event, k)
     return answers
 
 
@@ -107,6 +111,31 @@ def _carried(strategy: Strategy, old: int, new: int, spread: Decimal) -> Carried
 
 
 # From the exit to the entry
+
+
+def on_bar(strategy: Strategy, k: int, event: Event) -> list[Event]:
+    """End a trade whose stop or target a bar has reached while no order protected it."""
+    carried = strategy.state.signals[k].carried
+    if not carried or type(event) is not BarClosed:
+        return []
+    position, newer = carried.position, strategy.state.ladders.of[k].new_levels
+    worst, best = sorted(position.side * price for price in (event.low, event.high))
+    target = None if newer and newer.target else position.target_price
+    if worst <= float(position.stop) or (target and best > position.side * float(target)):
+        carried.ends_at = min(carried.ends_at, event.observed_at)
+    return _end_if_over(strategy, event, k)
+
+
+def _end_if_over(strategy: Strategy, cause: Event, k: int) -> list[Event]:
+    """Withdraw the entry of a trade that has ended. While the old contract is still held, its close does that."""
+    carried = strategy.state.signals[k].carried
+    if not carried or cause.observed_at < carried.ends_at or strategy.view.kept_flat_by(k):
+        return []
+    side = carried.position.side
+    withdrawn = close_gap(strategy, k, cause, ENDED_BETWEEN, Size(side, ZERO))
+    _drop(strategy, k)
+    strategy.lock(k, side)
+    return [*withdrawn, *_end_signal(strategy, cause, k, side, _lock_after_stop(strategy, side))]
 
 
 def drop_unwanted(strategy: Strategy, entry: Event) -> Iterable[Event]:
@@ -214,8 +243,11 @@ def _end_trade(strategy: Strategy, cause: PositionChanged, old: int, new: int, r
         return ()
     if is_stopped or signals[old].locked == side:
         strategy.lock(new, side)
-    reenters = strategy.runner and strategy.runner.graph.reenters
-    return _end_signal(strategy, cause, new, side, side if is_stopped and not reenters else 0)
+    return _end_signal(strategy, cause, new, side, _lock_after_stop(strategy, side) if is_stopped else 0)
+
+
+def _lock_after_stop(strategy: Strategy, side: int) -> int:
+    return 0 if strategy.runner and strategy.runner.graph.reenters else side
 
 
 def _end_signal(strategy: Strategy, cause: Event, k: int, side: int, locked: int) -> Iterable[Event]:

@@ -10,7 +10,7 @@ import pytest
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
-from tests.cli.markets import import_bars, summary_of, write_book
+from tests.cli.markets import import_bars, import_text, summary_of, write_book
 from tests.replay.test_currencies import logged
 from tests.strategies.models import SOURCE
 
@@ -135,6 +135,60 @@ def test_a_signal_that_ends_at_the_roll_is_newer_than_one_in_the_next_contract(t
 def test_a_position_whose_time_is_up_is_not_rolled(tmp_path: Path, minutes: int, contracts: list[str]) -> None:
     source = RULE.format(wants="LONG if hour == 3 else last", reenters=True)
     assert [name for name, _ in bought(tmp_path, source, 100, exits={"max_hold_min": minutes})] == contracts
+
+
+def filled(folder: Path, bars: dict[str, dict[int, str]], source: str, **changes: Any) -> list[tuple[str, str]]:
+    """Return the fills in a market at 100. `bars` has other bars by contract and hour; an empty one is missing."""
+    for name in OLD, NEW:
+        rows = ((at, bars.get(name, {}).get(hour, "100,101,99,100")) for hour, at in enumerate(HOURS[:30]))
+        lines = "".join(f"{at},{prices},1e9\n" for at, prices in rows if prices)
+        import_text(folder, name, "date,open,high,low,close,volume\n" + lines)
+    settings = {"features": {"bar_s": 3600, "atr": 2}, "risk": {"order_pct": 10}}
+    book = write_book(folder, [], instruments=CHAIN, **(settings | changes))
+    (folder / "rule.py").write_text(source)
+    summary_of(book)
+    return [(each.key, each.side) for each in logged(folder, "journal", OrderFilled)]
+
+
+@pytest.mark.parametrize("latency_ms", [0, 100])
+@pytest.mark.parametrize(
+    ("wants", "bar", "is_rolled"),
+    [
+        ("Want(1, stop=95)", "100,101,95,100", False),
+        ("Want(1, stop=95)", "100,120,96,100", True),
+        ("Want(-1, stop=105)", "100,105,99,100", False),
+        ("Want(1, target=105)", "100,106,99,100", False),
+        ("Want(-1, target=95)", "100,101,94,100", False),
+        ("Want(-1, target=95)", "100,120,96,100", True),
+    ],
+)
+def test_a_stop_or_target_that_is_reached_between_the_contracts_ends_the_trade(
+    *, tmp_path: Path, wants: str, bar: str, is_rolled: bool, latency_ms: int
+) -> None:
+    source = RULE.format(wants=f"{wants} if hour == 3 else last", reenters=True)
+    found = filled(tmp_path, {OLD: {20: bar}, NEW: {20: bar}}, source, venue={"latency_ms": latency_ms})
+    assert [name for name, _ in found] == [OLD, OLD, NEW][: 2 + is_rolled]
+
+
+@pytest.mark.parametrize(("low", "contracts"), [(80, [OLD, OLD]), (98, [OLD, OLD, NEW])])
+def test_the_stop_of_the_built_in_rule_counts_between_the_contracts_too(
+    tmp_path: Path, low: int, contracts: list[str]
+) -> None:
+    rising = {hour: f"{80 + hour},{81 + hour},{79 + hour},{81 + hour}" for hour in range(30)}
+    rising[20] = f"100,101,{low},101"
+    features = {"bar_s": 3600, "atr": 2, "ema_fast": 1, "ema_slow": 2}
+    strategy = {"rule": "ema_cross", "mode": "advisory", "stop_atr": 1}
+    found = filled(tmp_path, {OLD: rising, NEW: rising}, "", features=features, strategy=strategy)
+    assert [name for name, _ in found] == contracts
+
+
+@pytest.mark.parametrize(("minutes", "contracts"), [(1140, [OLD, OLD]), (1500, [OLD, OLD, NEW, NEW])])
+def test_a_roll_does_not_wait_for_a_silent_contract_beyond_its_time_limit(
+    tmp_path: Path, minutes: int, contracts: list[str]
+) -> None:
+    source = RULE.format(wants="LONG if hour == 3 else last", reenters=True)
+    found = filled(tmp_path, {NEW: dict.fromkeys(range(20, 26), "")}, source, exits={"max_hold_min": minutes})
+    assert [name for name, _ in found] == contracts
 
 
 def test_an_add_that_is_due_at_the_roll_is_made_in_the_next_contract(tmp_path: Path) -> None:

@@ -21,12 +21,16 @@ SPREAD_BARS, SPREAD_HOURS = 30, 96
 and then, and the roll may fall on a long weekend."""
 
 
+def spread_grids(bar_ns: int) -> tuple[tuple[int, int], ...]:
+    """Return when the spread is measured before a roll: steps in ns, each with the number of times that it is taken."""
+    return (bar_ns, SPREAD_BARS), (60 * NS_PER_MIN, SPREAD_HOURS if bar_ns < NS_PER_DAY else 0)
+
+
 def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     """Constrain the futures whose time has come, and note their positions for the roll."""
     view, state, now = risk.view, risk.state.expiry, event.observed_at
     closes_at, before = {each.id: each.closes_at for each in risk.book.instruments if each.expiry}, state.expiring
-    bar_ns = risk.view.bar_ns
-    grids = (bar_ns, SPREAD_BARS), (60 * NS_PER_MIN, SPREAD_HOURS if bar_ns < NS_PER_DAY else 0)
+    bar_ns, grids = view.bar_ns, spread_grids(view.bar_ns)
     coming = {each.id: each.closes_at for each in risk.book.instruments if each.roll_to and each.id not in before}
     for name, at in coming.items():
         if type(event) is BookChanged:  # it may name another contract, or another time

@@ -13,6 +13,8 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import Rates
+from quorum.agents.common.rejections import MAX_LAG_NS
+from quorum.agents.risk.expiry import spread_grids
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
@@ -140,6 +142,19 @@ def total_return(
     return values
 
 
+def _nearest_in_time(first: Ints, second: Ints, since: int) -> tuple[int, int]:
+    """Return the indices of the newest two times that are nearest to each other, if possible from `since` on.
+
+    The ratio of any other two prices would include a move of the market.
+    """
+    own = np.arange(min(first.searchsorted(since), len(first) - 1), len(first))[::-1]
+    after = second.searchsorted(first[own])
+    others = np.column_stack([after, after - 1]).clip(0, len(second) - 1)
+    lags = np.maximum(abs(second[others] - first[own, None]), MAX_LAG_NS)
+    row, column = divmod(int(lags.argmin()), 2)
+    return int(own[row]), int(others[row, column])
+
+
 def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: Book) -> tuple[Ints, Floats]:
     """Return an instrument's prices, continued by those of the futures that it rolls to, adjusted by their ratio."""
     none = np.empty(0, np.int64), np.empty(0)
@@ -151,8 +166,10 @@ def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: 
         if len(at) == 0:
             at, value = next_at[bought:], price[bought:]
         elif len(price) and price[bought] > 0:
-            at = np.append(at, next_at[bought + 1 :])
-            value = np.append(value, price[bought + 1 :] * value[-1] / price[bought])
+            since = held.closes_at - max(step * count for step, count in spread_grids(book.features.bar_s * NS_PER_S))
+            old, new = _nearest_in_time(at, next_at[: bought + 1], since)
+            taken = bought + (next_at[bought] <= at[-1] or next_at[bought] > held.closes_at)
+            at, value = np.append(at, next_at[taken:]), np.append(value, price[taken:] * value[old] / price[new])
         held = next(each for each in book.instruments if each.id == held.roll_to)
     return at, value
 

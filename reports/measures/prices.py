@@ -1,4 +1,7 @@
-"""Samples a run's prices for its report: the first of each instrument, and the last in each interval between marks."""
+"""Samples a run's prices for its report: the first of each instrument, and the last in each interval between marks.
+
+The times at which the spread of a roll is measured end an interval too.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,8 @@ from quorum.agents.common.bars import BAR_POLL_NS, Forming, build_bar, forming_o
 from quorum.agents.common.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.periods import Periods, bar_periods, rows_of
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.risk.expiry import spread_grids
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.zones import HOUR_S
@@ -22,6 +27,8 @@ from quorum.storage.spool import Column
 
 State = tuple[Ints, Ints, Floats, Floats]
 """By instrument: end of the current interval (0 before the first row), last time, last price, and latest bar."""
+Intervals = tuple[int, Ints]
+"""Time between marks, and the further times at which an interval ends, in order. The last is never reached."""
 Samples = tuple[np.ndarray, Ints, Floats]
 """Instrument, time and price of each sample."""
 
@@ -50,7 +57,9 @@ class PriceSampler:
     def __init__(self, book: Book, *, has_candles: bool = False) -> None:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
-        self._every = book.mark_every_min * NS_PER_MIN
+        grids, rolls = spread_grids(book.features.bar_s * NS_PER_S), (x for x in book.instruments if x.roll_to)
+        cuts = {each.closes_at - step * n for each in rolls for step, count in grids for n in range(count + 1)}
+        self._intervals: Intervals = book.mark_every_min * NS_PER_MIN, np.array([*sorted(cuts), NEVER], np.int64)
         self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
         self._samples = [Column[Any](typecode) for typecode in "hqd"]
         self._candle_s = has_candles * (self._bar_s if HOUR_S % self._bar_s else HOUR_S)
@@ -69,7 +78,7 @@ class PriceSampler:
         candles = FirstCandles(self._candle_s, np.empty((rows + 2 if self._candle_s else 1, 7)))
         candles.rows[0] = self._growing
         columns = frame.columns._replace(observed_at=price_times(frame))
-        found, last = sample(columns, rows, self._every, self._bar_s, self._periods, self._state, samples, candles)
+        found, last = sample(columns, rows, self._intervals, self._bar_s, self._periods, self._state, samples, candles)
         self._candles.extend(candles.rows[:last].tobytes())
         self._growing[:] = candles.rows[last]
         kept = instruments[:found].astype(np.int16).tobytes(), times[:found].tobytes(), prices[:found].tobytes()
@@ -133,7 +142,7 @@ def _join(rows: Floats, last: int, interval_s: int, bar: Forming, observed_at: i
 def sample(
     frame: Columns,
     rows: int,
-    every: int,
+    intervals: Intervals,
     bar_s: int,
     periods: Periods,
     state: State,
@@ -148,13 +157,14 @@ def sample(
     kind, instrument, number, occurred_at, observed_at, values = frame
     ends, times, prices, bars = state
     sampled, sampled_times, sampled_prices = samples
-    (candle_s, joined), found, last = candles, 0, 0
+    (every, cuts), (candle_s, joined), found, last = intervals, candles, 0, 0
     for i in range(rows):
         k, now, price = instrument[i], max(observed_at[i], times[instrument[i]]), price_of(kind[i], values, i)
         if now > ends[k]:
             sampled[found] = k
             sampled_times[found], sampled_prices[found] = (times[k], prices[k]) if ends[k] else (now, price)
-            ends[k], found = (now + every - 1) // every * every, found + 1
+            cut = cuts[np.searchsorted(cuts, now) if len(cuts) > 1 else 0]
+            ends[k], found = min((now + every - 1) // every * every, cut), found + 1
         sessions = periods.sessions[rows_of(periods, k)]
         before = forming_of(bars[k])
         latest, is_over, is_new = build_bar(before, kind[i], number[i], occurred_at[i], values, i, bar_s, sessions)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from random import Random
 
@@ -61,6 +62,29 @@ def test_price_samples_match_the_prices_seen_by_the_agents(
     rows = pq.read_table(path).to_pylist()
     samples = {(row["instrument"], (row["time"] - 1) // every_ns): (row["time"], row["price"]) for row in rows}
     assert samples == seen(book, frame, every_ns)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("every_min", [60, 1440])
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [(range(48), range(28, 48)), (range(48), [*range(20), *range(35, 48)]), (range(20), range(48))],
+    ids=["short overlap", "silent successor", "silent before its expiry"],
+)
+def test_buy_and_hold_of_two_contracts_with_the_same_prices_earns_the_move_of_one(
+    tmp_path: Path, old: Sequence[int], new: Sequence[int], every_min: int
+) -> None:
+    future = {"kind": "future", "close_before_expiry_min": 600}
+    chain = [
+        future | {"id": "A/USD@x", "expiry": "2024-01-02T16:00:00Z", "roll_to": "B/USD@x"},  # at hour 30
+        future | {"id": "B/USD@x", "expiry": "2025-01-01T00:00:00Z"},
+    ]
+    for name, hours in (("A/USD@x", old), ("B/USD@x", new)):
+        times = [f"2024-01-0{1 + n // 24} {n % 24:02}:00Z" for n in hours]
+        import_bars(tmp_path, name, times, [100.0 + n for n in hours])
+    settings = {"instruments": chain, "features": {"bar_s": 3600}, "mark_every_min": every_min}
+    summary = summary_of(write_book(tmp_path, [], "FLAT", **settings))
+    assert summary["buy_and_hold"]["total_return_pct"] == pytest.approx(47)
 
 
 @pytest.mark.slow

@@ -157,9 +157,10 @@ def audit(
     with gc_paused():
         audited = repeat(root, None if archive is None else place_of(archive), code or ())
     market = f"{audited.market_events:,} market events and " if audited.market_events else ""
+    early = "; the run ends before its archive does" if audited.ends_early else ""
     say(
         f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"
-        " entries, every byte equal"
+        f" entries, every byte equal{early}"
     )
     for title, lines in (("proven", audited.proven), ("taken on trust", audited.trusted)):
         single_lines = (" ".join(line.splitlines()) for line in lines)  # an archive's name may span several lines

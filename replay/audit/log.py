@@ -35,6 +35,8 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     proven: tuple[str, ...]
     trusted: tuple[str, ...]
     """Statements of the run that the audit cannot verify."""
+    ends_early: bool = False
+    """Whether the archive has later data, and it is taken on trust that this was added after the run."""
 
 
 class Head(msgspec.Struct, frozen=True):

@@ -306,6 +306,8 @@ class Repeated:
         doubted = [f"{count:,} {what}" for what, count in sorted(trusted.items())]
         if ended_early:
             self._trusted.append("that the run ended where its log ends; it left no summary")
+        if self._was_stopped:
+            self._trusted.append("that the run was interrupted where its log ends")
         if made:
             self._trusted.append("timing in summary.json")
         if (self._run.root / EARNINGS).is_file():
@@ -318,6 +320,7 @@ class Repeated:
             derived_events=derived,
             proven=tuple(proven),
             trusted=(f"the archive {archive} itself", *doubted, *trusted_predictions(self._counts), *self._trusted),
+            ends_early=self._left_out,
         )
 
 

@@ -156,6 +156,7 @@ def test_an_audit_notices_what_a_run_has_left_out_of_a_changed_archive(tmp_path:
     bars(tmp_path, [100] * 5 + [90])
     longer = quorum(*audit)
     assert (longer.code, "goes on" in " ".join(longer.out.split())) == (0, True)
+    assert "ends before" in " ".join(longer.out.partition("proven")[0].split())
     actions(tmp_path, (3, "ACME,dividend,5"))
     withheld = quorum(*audit)
     assert (bool(withheld.code), "did not read ActionTaken" in withheld.err) == (True, True)

@@ -52,8 +52,9 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
     yield from _commanded_limits(desk, after)
+    kept_flat = {each.id: each.kept_flat for each in after.instruments}
     for name, what in held.items():
-        yield f"  keeps {what} in {name}"
+        yield f"  closes {what} in {name}, because {why}" if (why := kept_flat[name]) else f"  keeps {what} in {name}"
     if after.cash != before.cash:
         way = "in" if after.cash > before.cash else "out"
         yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"

@@ -299,6 +299,18 @@ def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -
         assert msgspec.yaml.decode(quorum("books", "show", BOOK.name).out)["name"] == BOOK.name
 
 
+@pytest.mark.parametrize(
+    ("change", "verb"), [({"shortable": False}, "keeps"), ({"closing": True}, "closes"), ({"traded": False}, "closes")]
+)
+def test_the_preview_of_a_change_says_whether_a_position_stays(change: dict[str, bool], verb: str) -> None:
+    trust(code := rule_file("return 1.0"))
+    book = rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})
+    changed = replace(book, instruments=(replace(book.instruments[0], **change), *book.instruments[1:]))
+    with running(book) as rig:
+        rig.trade(6, 1_000)
+        assert [line.split()[0] for line in effects(rig.log, book, changed) if "a position of" in line] == [verb]
+
+
 def test_the_preview_of_a_change_mentions_limit_exits() -> None:
     code = rule_file("return [Want(1.0, stop=900), Want(FLAT, limit=1100)]")
     trust(code)

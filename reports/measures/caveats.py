@@ -90,6 +90,8 @@ def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
     """Yield where a run differs from the weights of its portfolio."""
     for limit, count in sorted(watch.scaled.items()):
         yield f"Times that {setting_of(limit)} scaled the portfolio or its purchases down: {count:,}."
+    if watch.scaled["max_net_exposure_pct"]:
+        yield "A hedge counts only once it has filled, so each side grows by at most that limit per bar."
     if watch.waited:
         yield (
             f"Rebalances whose purchases waited for the sales that pay for them: {watch.waited:,}. On bars, the money"

@@ -9,12 +9,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
 from typing import Any, get_args
 
 import msgspec
 
 from quorum.agents.common.changes import Outstanding, change_refusal, misnamed, retirement_refusal, settings_sha256
 from quorum.agents.common.frame import Frame
+from quorum.agents.common.money import plain
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.risk.breakers.faults import on_stray_fill
@@ -158,6 +160,12 @@ def continued(before: Desk, book: Book, runtime: Runtime) -> Desk:
     desk.restore(before.snapshot())
     desk.adapt(before.book)
     return desk
+
+
+def positions_in(desk: Desk) -> dict[str, Decimal]:
+    """Return the signed quantity of each open position, by instrument."""
+    portfolio = desk.view.portfolio
+    return {desk.view.instruments[k]: plain(portfolio.quantity(k)) for k in sorted(portfolio.invested)}
 
 
 def locked_in(desk: Desk) -> Iterator[str]:

@@ -160,7 +160,7 @@ def health_of(sources: Sources, source: Source) -> Health | None:
         status=view.confirmed(state.status) if status == "running" else status,
         now=now,
         lag=view.lag,
-        positions_known=view.knows_positions,
+        positions_known=view.projects_positions,
         real_money_at=view.real_money_at,
         manual=view.manual,
         locked=view.locked,

@@ -42,7 +42,7 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
             "No book is running. Start one with `quorum paper` or `quorum live`, or check QUORUM_KAFKA_NAMESPACE."
         )
     table = Table(title=f"{_time(now)} UTC", title_justify="left", box=None, padding=(0, 1, 0, 0), pad_edge=False)
-    instruments = [len(printable(name)) for view in views for name in view.projection.positions]
+    instruments = [len(printable(name)) for view in views for name in view.positions]
     widths = {"book": BOOK_WIDTH, "positions": max(instruments, default=0)}
     for column in COLUMNS:
         # Wrap instead of truncating: a truncated number would look like a different one.
@@ -70,9 +70,7 @@ def _row(view: BookView, now: int) -> list[Text]:
     doubt = " (unconfirmed)" if any(view.venue_problems(now)) else ""
     stops = {name: f"\n  stop {at}{doubt}" for name, at in stops_of(projection.working_orders(view.ticks)).items()}
     unread = "\n  stop unknown" if view.desk_orders > len(projection.orders) else ""
-    held = (
-        f"{e.quantity:f} {printable(name)}{stops.get(name, unread)}" for name, e in sorted(projection.positions.items())
-    )
+    held = (f"{quantity:f} {printable(name)}{stops.get(name, unread)}" for name, quantity in view.positions.items())
     return [
         Text(printable(view.book), style="bold"),
         Text(state, style={"running": "green", "retired": ""}.get(state, "bold red")),
@@ -136,7 +134,7 @@ def _left_alone(name: str, view: BookView) -> Iterator[Text]:
 def _losses(view: BookView) -> Iterator[str]:
     if view.has_lost_settings:
         yield LOST_SETTINGS
-    if not view.knows_positions:
+    if not view.projects_positions:
         advice = "check them at the venue, and if this lasts, see docs/runbook/lost-topic.md"
         yield f"the positions read from `portfolio` are not its desk's; {advice}"
 

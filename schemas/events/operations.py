@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Annotated
 
 from quorum.schemas.base import Event, derived_event
@@ -62,6 +63,8 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """Instruments that the strategy leaves alone because of a manual trade; at most the first 20."""
     locked: Annotated[tuple[Name, ...], FEW] = ()
     """Flat instruments in which it awaits a new signal before it enters a side again; at most the first 20."""
+    positions: dict[Name, Decimal] | None = None
+    """Signed quantities by instrument; null if there are more than 20. They overrule those on `portfolio`."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

@@ -12,7 +12,7 @@ import msgspec
 from quorum.agents.common.money import plain, total
 from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
-from quorum.agents.running import RunningBook, bars_needed_by, locked_in
+from quorum.agents.running import RunningBook, bars_needed_by, locked_in, positions_in
 from quorum.agents.series.warmup import is_warm
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
@@ -33,7 +33,7 @@ from quorum.streams.desk.progress import processed
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
 MOST_NAMED = 20
-"""Length of the lists of instruments in a progress record."""
+"""Maximum number of instruments in each list of a progress record."""
 Repeatable = OrderRequested | CancelRequested | ActionApplied
 """A write-off is not among them: repeated late, it could take another position out of the book."""
 
@@ -217,7 +217,7 @@ class BookHost:
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
         needed, desk = self.bars_needed, self.running.desk
-        held = map(desk.view.portfolio.quantity, desk.view.portfolio.invested) if desk else ()
+        held = positions_in(desk) if desk else {}
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
             self.name,
@@ -228,7 +228,8 @@ class BookHost:
             requests=self.requests,
             bars_needed=needed,
             warm_at=self.warm_at(needed),
-            gross_quantity=plain(total(each.copy_abs() for each in held)),
+            gross_quantity=plain(total(each.copy_abs() for each in held.values())),
+            positions=held if len(held) <= MOST_NAMED else None,
             working_orders=len(desk.view.orders.working) if desk else 0,
             manual=tuple(desk.view.strategy.manual)[:MOST_NAMED] if desk else (),
             locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
@@ -239,7 +240,7 @@ class BookHost:
 
         Estimates are left out, because they depend on when they were made. So is the state, which may be absent.
         """
-        ignored = "bars_needed", "warm_at", "gross_quantity", "working_orders", "manual", "locked"
+        ignored = "bars_needed", "warm_at", "gross_quantity", "positions", "working_orders", "manual", "locked"
         own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
         return own == published
 

@@ -78,6 +78,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Last journal entry that the desk has processed."""
     gross_quantity: Decimal | None = None
     """The desk's checksum of its positions at that entry."""
+    desk_positions: dict[str, Decimal] | None = None
+    """Its quantities at that entry, unless there were too many to list."""
     desk_orders: int = 0
     """Number of its working orders at that entry."""
     manual: tuple[str, ...] = ()
@@ -167,10 +169,28 @@ class BookView(msgspec.Struct, kw_only=True):
         return max(self.desk_orders, len(self.projection.orders))
 
     @property
+    def positions(self) -> dict[str, Decimal]:
+        """Return the signed quantities by instrument: the desk's, unless the projection is newer.
+
+        `portfolio` may lack records, and keeps those of a time that a restored journal has lost.
+        """
+        if self.desk_positions is not None and self.position_seq <= self._processed:
+            return self.desk_positions
+        return self._projected
+
+    @property
+    def _projected(self) -> dict[str, Decimal]:
+        return {name: each.quantity for name, each in sorted(self.projection.positions.items())}
+
+    @property
     def knows_positions(self) -> bool:
-        """Return whether the projection has the desk's positions, or newer ones."""
-        held = (each.quantity for each in self.projection.positions.values())
-        return self.position_seq > self._processed or self.adds_up(held)
+        """Return whether `positions` are the desk's, or newer ones."""
+        return self.position_seq > self._processed or self.adds_up(self.positions.values())
+
+    @property
+    def projects_positions(self) -> bool:
+        """Return whether the projection has those positions too."""
+        return self.knows_positions and self.positions == self._projected
 
     @property
     def current_alert(self) -> AlertRaised | ProcessingFailed | None:
@@ -199,7 +219,8 @@ class BookView(msgspec.Struct, kw_only=True):
         return -1 if self.seq is None else self.seq
 
     def _with_commands(self) -> Projection:
-        projection = self.projection.copy()
+        projection, held = self.projection.copy(), self.positions
+        projection.positions = {name: each for name, each in projection.positions.items() if name in held}
         for each in self.commands:
             if each.id not in self.refused and self.has_processed(each):
                 projection.apply(each)
@@ -228,8 +249,9 @@ class BookView(msgspec.Struct, kw_only=True):
         return "behind" if is_old else self.confirmed(status)
 
     def confirmed(self, status: State) -> State:
-        """Return a projection's status, except that a kill is incomplete while orders work or positions are unknown."""
-        return "closing" if status == "killed" and (self.desk_orders or not self.knows_positions) else status
+        """Return a projection's status, except that a kill is incomplete while the desk may hold anything."""
+        has_more = self.desk_orders or self.desk_positions or not self.knows_positions
+        return "closing" if status == "killed" and has_more else status
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return today's profit as of the last mark; None if there is none today, or the day's start is unknown."""

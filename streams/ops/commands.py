@@ -148,7 +148,7 @@ def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
 
 def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[str, ...]:
     """Return the book's positions as text, in one instrument or in all."""
-    positions = positions_of(event_log, view.book)
+    positions = positions_of(event_log, view.book) if view.desk_positions is None else view.desk_positions
     held = tuple(f"{quantity:f} {name}" for name, quantity in sorted(positions.items()) if instrument in ("", name))
     return held if view.adds_up(positions.values()) else (*held, f"unknown positions (`{PORTFOLIO}` lacks records)")
 

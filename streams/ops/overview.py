@@ -165,6 +165,7 @@ class Overview:
         view.bars_needed, view.warm_at = event.bars_needed, event.warm_at
         view.manual, view.locked = event.manual, event.locked
         view.gross_quantity, view.desk_orders = event.gross_quantity, event.working_orders
+        view.desk_positions = event.positions
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
         view.position_seq = event.seq

@@ -48,7 +48,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "equity_at": projection.mark.at if projection.mark else None,
         "pnl_today": None if today is None else str(today),
         "cash": None if projection.cash is None else str(projection.cash),
-        "positions": {name: str(held.quantity) for name, held in sorted(projection.positions.items())},
+        "positions": {name: str(quantity) for name, quantity in view.positions.items()},
         "positions_known": view.knows_positions,
         "manual": view.manual,
         "locked": view.locked,

@@ -157,6 +157,29 @@ def test_positions_that_do_not_add_up_to_the_desks_are_unknown(gross: str, is_kn
     assert books(overview)[0]["positions_known"]
 
 
+@pytest.mark.parametrize("held", [{}, {"ETH/USD@x": "0.25"}, {BTC: "0.25"}], ids=["flat", "another", "the other side"])
+def test_the_desks_positions_overrule_those_of_a_time_that_the_journal_has_lost(held: dict[str, str]) -> None:
+    overview, positions = busy(), {name: Decimal(quantity) for name, quantity in held.items()}
+    gross = sum(positions.values(), Decimal(0))
+    overview.apply(msgspec.structs.replace(processed(20), gross_quantity=gross, positions=positions))
+    (view,) = overview.in_order()
+    view.has_settings = True
+    assert (books(overview)[0]["positions"], view.knows_positions, view.projects_positions) == (held, True, False)
+    text = shown(overview, width=200)
+    assert ("-0.25" in text, "lost-topic.md" in text) == (False, True)
+
+
+def test_a_kill_does_not_ask_to_close_what_only_portfolio_still_shows() -> None:
+    overview, log, kill = Overview(), MagicMock(), command(KillSwitchPulled, 1)
+    assert isinstance(kill, KillSwitchPulled)
+    lost = event(PositionChanged, 15, instrument=BTC, quantity=Decimal(10))
+    log.watcher().__enter__().overview, log.newest.return_value = overview, [[lost]]
+    for each in (kill, lost, msgspec.structs.replace(processed(20), gross_quantity=Decimal(0), positions={})):
+        overview.apply(each)
+    overview.at_end_of_journal({"b": 20}, NOW)
+    assert (wait_for_effect(log, kill, 1, 0).status, books(overview)[0]["state"]) == ("done", "killed")
+
+
 def test_a_kill_is_not_done_while_the_desk_holds_what_portfolio_has_lost() -> None:
     overview, log = Overview(), MagicMock()
     log.watcher().__enter__().overview = overview

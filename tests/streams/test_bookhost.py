@@ -61,13 +61,14 @@ def test_batching_and_restarts_do_not_change_the_output(places: list[int], resta
     assert host.processed().orders == sum(b'"type":"OrderRequested"' in e or b'"CancelRequested"' in e for e in ALL)
 
 
-def test_progress_has_the_checksum_of_the_published_positions() -> None:
+def test_progress_has_the_published_positions_and_their_checksum() -> None:
     host, held = BookHost(HISTORY.book.name, HISTORY.book), dict[str, Decimal]()
     for entry in JOURNAL:
-        held |= {e.instrument: abs(e.quantity) for e in host.feed([entry]) if isinstance(e, PositionChanged)}
-        assert host.processed().gross_quantity == sum(held.values())
+        held |= {e.instrument: e.quantity for e in host.feed([entry]) if isinstance(e, PositionChanged)}
+        assert host.processed().gross_quantity == sum(map(abs, held.values()))
+        assert host.processed().positions == {name: quantity for name, quantity in held.items() if quantity}
     assert held
-    assert host.agrees_with(msgspec.structs.replace(host.processed(), gross_quantity=None))
+    assert host.agrees_with(msgspec.structs.replace(host.processed(), gross_quantity=None, positions=None))
 
 
 def test_progress_counts_the_working_orders() -> None:

@@ -147,7 +147,7 @@ def _nearest_in_time(first: Ints, second: Ints, since: int) -> tuple[int, int]:
 
     The ratio of any other two prices would include a move of the market.
     """
-    own = np.arange(min(first.searchsorted(since), len(first) - 1), len(first))[::-1]
+    own = np.arange(min(int(first.searchsorted(since)), len(first) - 1), len(first))[::-1]
     after = second.searchsorted(first[own])
     others = np.column_stack([after, after - 1]).clip(0, len(second) - 1)
     lags = np.maximum(abs(second[others] - first[own, None]), MAX_LAG_NS)
@@ -165,11 +165,12 @@ def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: 
         bought = max(int(next_at.searchsorted(held.closes_at, "right")) - 1, 0)
         if len(at) == 0:
             at, value = next_at[bought:], price[bought:]
-        elif len(price) and price[bought] > 0:
+        elif len(price):
             since = held.closes_at - max(step * count for step, count in spread_grids(book.features.bar_s * NS_PER_S))
             old, new = _nearest_in_time(at, next_at[: bought + 1], since)
-            taken = bought + (next_at[bought] <= at[-1] or next_at[bought] > held.closes_at)
-            at, value = np.append(at, next_at[taken:]), np.append(value, price[taken:] * value[old] / price[new])
+            taken = max(bought, int(next_at.searchsorted(at[-1], "right")))
+            if price[new] > 0:
+                at, value = np.append(at, next_at[taken:]), np.append(value, price[taken:] * value[old] / price[new])
         held = next(each for each in book.instruments if each.id == held.roll_to)
     return at, value
 

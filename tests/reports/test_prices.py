@@ -82,9 +82,8 @@ def test_buy_and_hold_of_two_contracts_with_the_same_prices_earns_the_move_of_on
     for name, hours in (("A/USD@x", old), ("B/USD@x", new)):
         times = [f"2024-01-0{1 + n // 24} {n % 24:02}:00Z" for n in hours]
         import_bars(tmp_path, name, times, [100.0 + n for n in hours])
-    settings = {"instruments": chain, "features": {"bar_s": 3600}, "mark_every_min": every_min}
-    summary = summary_of(write_book(tmp_path, [], "FLAT", **settings))
-    assert summary["buy_and_hold"]["total_return_pct"] == pytest.approx(47)
+    book = write_book(tmp_path, [], "FLAT", instruments=chain, features={"bar_s": 3600}, mark_every_min=every_min)
+    assert summary_of(book)["buy_and_hold"]["total_return_pct"] == pytest.approx(47)
 
 
 @pytest.mark.slow

@@ -8,7 +8,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import total
+from quorum.agents.common.money import add, subtract, total
 from quorum.reports.projection import Mark, Projection
 from quorum.reports.state import State
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
@@ -121,6 +121,8 @@ class BookView(msgspec.Struct, kw_only=True):
     latency_ns: int = 0
     """Delay of the simulated exchange, each way."""
     mark_every_ns: int = NS_PER_MIN
+    capital: dict[int, Decimal] = {}
+    """The setting `cash`, by the journal entry from which it applies."""
 
     def take_settings(self, event: BookChanged) -> None:
         """Note what the view needs of new settings, even if a newer version wrote them."""
@@ -134,6 +136,8 @@ class BookView(msgspec.Struct, kw_only=True):
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS
             self.mark_every_ns = settings.mark_every_min * NS_PER_MIN
+            if settings.cash is not None:
+                self.capital[event.seq] = settings.cash
             if event.seq == 1 and settings.cash is not None and self.projection.mark is None:
                 self.projection.mark = Mark(event.observed_at, settings.cash, Decimal(0), event.seq)
         if event.seq == 1:
@@ -158,6 +162,15 @@ class BookView(msgspec.Struct, kw_only=True):
     def has_lost_settings(self) -> bool:
         """Return whether the book has come beyond its first entry, although `books` does not know it."""
         return max(self.seq or 0, self.journal_seq or 0) > 1 and not (self.has_settings or self.projection.is_retired)
+
+    @property
+    def cash(self) -> Decimal | None:
+        """Return the cash of the last booking or mark, with what has been paid in or out since."""
+        cash, mark = self.projection.cash, self.projection.mark
+        earlier = [seq for seq in self.capital if seq <= max(self.position_seq, mark.seq if mark else 0)]
+        if cash is None or not earlier:
+            return cash
+        return add(cash, subtract(self.capital[max(self.capital)], self.capital[max(earlier)]))
 
     def adds_up(self, quantities: Iterable[Decimal]) -> bool:
         """Return whether positions match the desk's checksum. They do not if records of `portfolio` are missing."""

@@ -47,7 +47,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "equity": str(projection.mark.equity) if projection.mark else None,
         "equity_at": projection.mark.at if projection.mark else None,
         "pnl_today": None if today is None else str(today),
-        "cash": None if projection.cash is None else str(projection.cash),
+        "cash": None if view.cash is None else str(view.cash),
         "positions": {name: str(quantity) for name, quantity in view.positions.items()},
         "positions_known": view.knows_positions,
         "manual": view.manual,

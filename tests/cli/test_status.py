@@ -192,6 +192,15 @@ def test_a_kill_is_not_done_while_the_desk_holds_what_portfolio_has_lost() -> No
         assert (wait_for_effect(log, kill, 1, 0).status, books(overview)[0]["state"]) == (status, state)
 
 
+def test_a_payout_shows_in_the_cash_before_the_next_booking() -> None:
+    overview = Overview()
+    for seq, cash in ((1, 1_000), (5, 400), (1, 1_000)):  # a desk may send one again
+        overview.apply(event(BookChanged, seq, settings=f'{{"cash":"{cash}"}}'))
+    for seq, cash, expected in ((3, 900, "300"), (7, 250, "250")):
+        overview.apply(event(PositionChanged, seq, instrument=BTC, cash=Decimal(cash)))
+        assert books(overview)[0]["cash"] == expected
+
+
 def test_the_json_document_contains_exact_decimals() -> None:
     (book,) = books(busy())
     assert (book["lag"], book["age_s"], book["equity"]) == (1000, 60.0, "101234.567")

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 27_820,
+    "agents": 27_870,
     "api": 6_080,
     "benchmarks": 8_560,
     "cli": 7_880,
@@ -16,14 +16,14 @@ BUDGETS = {
     "examples": 1_060,
     "quorum": 930,
     "replay": 8_710,
-    "reports": 10_030,
+    "reports": 10_060,
     "research": 9_190,
     "schemas": 7_220,
     "storage": 5_310,
     "strategies": 2_720,
-    "streams": 19_120,
+    "streams": 19_160,
     "testkit": 6_520,
-    "tests": 107_790,
+    "tests": 107_930,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

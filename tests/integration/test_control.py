@@ -6,14 +6,13 @@ import json
 import re
 import time
 from decimal import Decimal
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import msgspec
 import pytest
 
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.codec import decode_own
-from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import (
     BookPaused,
     KillSwitchPulled,
@@ -23,13 +22,15 @@ from quorum.schemas.events.control import (
     TradeDeclined,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
-from quorum.schemas.topics import JOURNAL
+from quorum.schemas.events.execution import OrderFilled, OrderRequested, Side
+from quorum.schemas.topics import JOURNAL, ORDERS
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
+from quorum.streams.ops.commands import positions_of
 from tests.agents.builders import BTC, bar, make_book
 from tests.cli.commands import CommandResult, quorum
 from tests.integration.test_status import BOOK, PARTITION, deciding, patiently, sequencing, wait_for_leaders
@@ -107,20 +108,11 @@ def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: py
         assert [patiently("control", "decline", "btc", request).code for _ in range(2)] == [0, 2]
 
 
-def hold(kafka: Kafka, seq: int, quantity: str) -> None:
-    """Publish a position of the book in its instrument."""
-    changed = msgspec.structs.replace(
-        full(PositionChanged),
-        id=f"held-{seq}",
-        key=BOOK.name,
-        book=BOOK.name,
-        seq=seq,
-        instrument=BTC,
-        quantity=Decimal(quantity),
-    )
-    publisher = Publisher(kafka)
-    publisher.send(changed)
-    publisher.confirm()
+def fill(kafka: Kafka, order: str, side: Side) -> None:
+    """Report that the book has traded half a coin."""
+    terms: dict[str, Any] = {"quantity": Decimal("0.5"), "price": Decimal(100), "fee": Decimal(0)}
+    terms |= {"key": BTC, "order": order, "side": side, "leaves_quantity": Decimal(0)}
+    Publisher(kafka).publish([derived_event(OrderFilled, order, "venue", 0, book="btc", at=time.time_ns(), **terms)])
 
 
 def commanded() -> object:
@@ -142,17 +134,19 @@ def unfinished(code: int, *command: str) -> str:
 
 
 def test_the_kill_switch_completes_once_all_positions_are_closed(kafka: Kafka) -> None:
-    hold(kafka, 1, "0.5")
     with sequencing(kafka):
         journaled = unfinished(5, "kill", "btc", "--yes")
         assert re.search(r"but its desk is at entry 0 after \d+ s\. POSITIONS MAY STILL BE OPEN", journaled)
         assert commanded() == ""
         with deciding(kafka):
             reported_seq(patiently("control", "pause", "btc"))  # the desk is running
+            fill(kafka, "unknown", "buy")
+            wait_for(lambda: bool(positions_of(KafkaLog(kafka), "btc")))
             killed = unfinished(6, "kill", "btc", "--yes")
             assert re.search(rf"but still open after \d+ s: 0\.5 {BTC}", killed)
             assert commanded() == "closing"
-            hold(kafka, 2, "0")
+            (closing,) = (each for each in KafkaLog(kafka).events(ORDERS, "btc") if isinstance(each, OrderRequested))
+            fill(kafka, closing.id, "sell")
             reported_seq(patiently("control", "kill", "btc", "--yes"))
             assert commanded() == "killed"
 

@@ -17,7 +17,20 @@ from quorum.crashes import CRASHED
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 END_S = 20.0
 """Seconds that the parts have to end after the first signal."""
+WAKE_S = 0.5
 log = getLogger("quorum.shutdown")
+
+
+class _Stopping(threading.Event):
+    """An event whose waiters wake up now and then, because only the main thread runs the handlers of signals.
+
+    Another thread may receive the signal, as when it creates a Kafka client, and that wakes nobody.
+    """
+
+    def wait(self, timeout: float | None = None) -> bool:
+        while timeout is None and not super().wait(WAKE_S):
+            pass
+        return super().wait(timeout)
 
 
 @contextmanager
@@ -28,7 +41,7 @@ def stop_on_signal() -> Iterator[threading.Event]:
     signal, the process exits by itself. The log is consistent at all times, so either exit costs only the work
     since the last snapshot.
     """
-    stopping, ended = threading.Event(), threading.Event()
+    stopping, ended = _Stopping(), threading.Event()
     signaled = False
 
     def on_signal(signum: int, frame: FrameType | None) -> None:

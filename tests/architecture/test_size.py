@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_220,
     "storage": 5_310,
     "strategies": 2_720,
-    "streams": 19_160,
+    "streams": 19_180,
     "testkit": 6_520,
-    "tests": 107_930,
+    "tests": 107_940,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -36,6 +36,18 @@ def test_a_signal_sets_the_event_and_the_handlers_are_restored(number: signal.Si
 
 
 @pytest.mark.slow
+def test_a_signal_that_another_thread_receives_wakes_the_main_one() -> None:
+    script = """
+import signal, threading
+from quorum.streams.shutdown import stop_on_signal
+with stop_on_signal() as stopping:
+    threading.Timer(0.2, signal.raise_signal, [signal.SIGTERM]).start()
+    stopping.wait()
+"""
+    assert subprocess.run([sys.executable, "-c", script], cwd=ROOT, timeout=PATIENCE_S, check=False).returncode == 0
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second", "code"), [("SIGTERM", "SIGINT", 130), ("SIGINT", "SIGTERM", 143)])
 def test_a_second_signal_ends_a_hanging_process(first: str, second: str, code: int) -> None:
     script = STUBBORN.format(first=first, second=second)

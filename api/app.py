@@ -20,7 +20,6 @@ from quorum.api.security.guard import Guard
 from quorum.api.sharing import Feed
 from quorum.api.sources import Sources
 from quorum.collector import freeze, gc_paused
-from quorum.schemas.codec import prepare_decoding
 
 FIRST = login, web, overview
 """What the list of runs and the first chart need. Each module's `router` has its own prefix, such as /api/v1."""
@@ -53,7 +52,6 @@ def create_app(sources: Sources, access: Access, *, is_lazy: bool = False) -> Fa
         if app.router.default is unmatched:
             for router in _include_later(app):
                 await running.enter_async_context(router.lifespan_context(app))
-            prepare_decoding()
             freeze()
             app.router.default = app.router.not_found
 

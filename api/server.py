@@ -16,7 +16,6 @@ from starlette.types import ASGIApp
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from quorum.api.security.access import Access
-from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import QuorumError
 
 OPEN_FILES = 10_240
@@ -98,7 +97,6 @@ class _Server(uvicorn.Server):
 
 def server_of(app: ASGIApp, access: Access) -> uvicorn.Server:
     """Return a server for a guarded application: `server_of(app, access).run([listen(host, port)])`."""
-    prepare_decoding()  # requests are answered by several threads
     config = uvicorn.Config(
         app,
         http=_Connection,

@@ -139,20 +139,7 @@ class Catalogue:
 
 def encode_lines(events: Sequence[msgspec.Struct]) -> bytes:
     """Return the canonical bytes of several events, each followed by a line break. A third cheaper than one by one."""
-    return _encoder.encode_lines(list(events))  # msgspec 0.22 never frees its iterator over anything but a list
-
-
-def prepare_decoding(base: type[msgspec.Struct] = msgspec.Struct) -> None:
-    """Let msgspec analyze every struct that has been imported. Call it before starting threads that decode.
-
-    msgspec 0.22 does that at a type's first use, and crashes the process if another thread uses the type meanwhile.
-    """
-    for kind in base.__subclasses__():
-        prepare_decoding(kind)
-        try:
-            msgspec.msgpack.Decoder(kind)
-        except (NameError, TypeError):  # not every struct can be decoded
-            continue
+    return _encoder.encode_lines(events)
 
 
 def version_of(kind: type[Event]) -> int:

@@ -88,7 +88,6 @@ def unbounded(kind: type[Record]) -> type[Record]:
     lax = msgspec.defstruct(
         kind.__name__, fields, bases=(Record,), tag_field=info.tag_field, tag=info.tag, frozen=True, kw_only=True
     )
-    msgspec.json.Decoder(lax)  # before other threads get the type; see `codec.prepare_decoding`
     return cast("type[Record]", lax)
 
 

@@ -22,7 +22,6 @@ from faust.exceptions import ConsumerNotStarted
 
 from quorum.collector import freeze
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
 from quorum.streams.desk.app import DeskAgent, make_app
@@ -119,7 +118,6 @@ class Worker:
         parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role != "desk"}
         parts |= self._helpers() | self._extra_roles
         run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
-        prepare_decoding()
         threads = Threads(END_S)
         for name, make in parts.items():
             threads.start(name, partial(run, name, make), stopping)

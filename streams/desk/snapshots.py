@@ -5,7 +5,6 @@ It is logged and counted. Recovery then starts from an older state and takes lon
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Mapping
 from logging import getLogger
 from typing import Protocol
@@ -29,8 +28,6 @@ LOOK_BACK_OFFSETS = 256
 UPGRADE = "/upgrade"
 """Ends the key of the state at which the software last changed, so that compaction keeps it beside the newest."""
 log = getLogger("quorum.snapshots")
-_DECODING = threading.Lock()
-"""For the states of agents that were imported after `prepare_decoding` had run."""
 
 
 class Restorable(Protocol):
@@ -68,9 +65,7 @@ def restore(
         if saved and topic == SNAPSHOTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
             continue
-        with _DECODING:
-            is_restored = saved is not None and books[key].restore(saved)
-        if is_restored:
+        if saved is not None and books[key].restore(saved):
             starts[key] = max(0, at)
             del pending[key.encode()]
         else:

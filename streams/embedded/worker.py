@@ -10,7 +10,6 @@ from functools import partial
 from operator import attrgetter
 
 from quorum.collector import tune_collector
-from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.embedded.host import Host
@@ -42,7 +41,6 @@ class Worker:
 
         Raises ReplacedError in the last two cases.
         """
-        prepare_decoding()
         sys.setswitchinterval(SWITCH_S)
         tune_collector(has_batches=False)
         with Threads(END_S) as threads:

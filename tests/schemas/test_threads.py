@@ -1,4 +1,4 @@
-"""Threads may decode a type for the first time together. With msgspec alone, that ends in a segmentation fault."""
+"""Threads may decode a type for the first time together. Before msgspec 0.23, that ended in a segmentation fault."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.patience import PATIENCE_S
 pytestmark = pytest.mark.slow
 
 RACE = """
-import contextlib, sys, threading
+import contextlib, sys, threading, time
 import msgspec
 from quorum.schemas import codec
 from quorum.schemas.book.book import Book
@@ -30,7 +30,16 @@ def books():
     together.wait()
     msgspec.json.decode(b'{"name":"b","instruments":[{"id":"A/USD@x"}],"risk":{}}', type=Book)
 
-codec.prepare_decoding()
+class Usage(msgspec.Struct):
+    tokens: "time.sleep(0.2) or int"  # holds the first thread up while Reply is half analyzed
+
+class Reply(msgspec.Struct):
+    usage: Usage
+
+def replies():
+    time.sleep(0.01 * together.wait())
+    assert msgspec.json.decode(b'{"usage":{"tokens":1}}', type=Reply).usage.tokens == 1
+
 for kind in EVENT_TYPES:
     unbounded(kind)  # as by a thread that is a little ahead
 sys.setswitchinterval(1e-6)
@@ -40,7 +49,7 @@ for _ in range(together.parties):
 """
 
 
-@pytest.mark.parametrize("what", ["invalid_events", "books"])
+@pytest.mark.parametrize("what", ["invalid_events", "books", "replies"])
 def test_threads_that_decode_a_new_type_together_do_not_crash(what: str) -> None:
     done = subprocess.run([sys.executable, "-c", RACE, what], capture_output=True, timeout=PATIENCE_S, check=False)
     assert (done.returncode, done.stderr) == (0, b"")

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+from msgspec.structs import replace
 
 from quorum.connectors.archive.columns import Ints
 from quorum.connectors.archive.folders import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
@@ -66,6 +67,11 @@ async def backfill(
 ) -> Outcome:
     """Fetch what is missing. Raises VenueError, ArchiveError or StoreError; portions completed by then are kept."""
     venue.check(request.kind, request.timeframe)
+    if request.kind == "bars":  # a span that is recorded as complete is never fetched again
+        until_ns = await venue.final_until(request.timeframe, request.until_ns, request.interval_ns)
+        if until_ns <= request.since_ns:
+            raise VenueError(f"{venue.name}: no candle of the requested time is final yet; try again later")
+        request = replace(request, until_ns=until_ns)
     completed, outcome = CompletedSpans(store, request), Outcome(request.since_ns)
     job = _Job(venue, store, request, completed, outcome, progress)
     if missing := missing_ranges([(request.since_ns, request.until_ns)], completed.spans):

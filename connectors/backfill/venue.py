@@ -19,6 +19,7 @@ from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
 
 from quorum.connectors.exchanges import ccxt, exchange_like
 from quorum.connectors.feeds.venue import (
+    LONGEST_LAG_NS,
     TRAITS,
     Candle,
     asked_wait_s,
@@ -30,11 +31,12 @@ from quorum.connectors.feeds.venue import (
     rates_between,
     timeframe_within,
     traits_of,
+    venue_time,
     why_no_rates,
 )
 from quorum.connectors.importers.report import printable
 from quorum.schemas.backoff import backoff_s
-from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 from quorum.schemas.errors import VenueError
 
 Trade: TypeAlias = dict[str, Any]
@@ -124,6 +126,15 @@ class Venue:
             return joined_candles(await self.candles(part, opened, until, part_s * 1000), step)
         fetch = partial(self._request, self._exchange.fetch_ohlcv, self.symbol, timeframe)
         return await paged_candles(fetch, opened, until, step, self.page)
+
+    async def final_until(self, timeframe: str, until_ns: int, interval_ns: int) -> int:
+        """Return the time up to `until_ns` before which every candle that closes is final: old, or with a successor."""
+        if until_ns < time.time_ns() - NS_PER_DAY:
+            return until_ns
+        now = await venue_time(self._exchange, time.time_ns())
+        old_ns, step = now - LONGEST_LAG_NS, interval_ns // NS_PER_MS
+        recent = await self.candles(timeframe, (old_ns // interval_ns - 1) * step, now // NS_PER_MS, step)
+        return min(until_ns, max(old_ns, recent[-1][0] * NS_PER_MS + interval_ns if recent else 0))
 
     async def first_candle(self, timeframe: str, opened: int) -> int | None:
         """Return the opening time in ms of the exchange's first candle at or after `opened`, or None if unknown."""

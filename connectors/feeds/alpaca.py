@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from email.utils import mktime_tz, parsedate_tz
 from typing import Any
 
 from quorum.connectors.exchanges import ccxt
@@ -23,7 +24,8 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
         """`symbols` are written like `AAPL` or `AAPL/USD`."""
         super().__init__(config)
         self._tickers = {symbol: symbol.removesuffix("/USD") for symbol in symbols}
-        self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchOrderBook": False, "fetchCurrencies": False}
+        self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchTime": True}
+        self.has |= {"fetchOrderBook": False, "fetchCurrencies": False}
         self.timeframes = {"1m": "1Min", "5m": "5Min", "15m": "15Min", "30m": "30Min", "1h": "1Hour", "1d": "1Day"}
         self.features["spot"]["fetchOHLCV"] = {"limit": PAGE}
         self.apiKey = self.secret = "none"  # noqa: S105 - a test venue needs no key, but ccxt does
@@ -57,6 +59,11 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
         query |= {"feed": self.options["stocks"], "adjustment": self.options.get("adjustment", "raw")}
         rows = ((await self.marketPrivateGetV2StocksBars(query))["bars"] or {}).get(ticker, ())
         return [[self.parse8601(row["t"]) // step * step, *(float(row[name]) for name in "ohlcv")] for row in rows]
+
+    async def fetch_time(self) -> int | None:
+        """Return the time of the last response in ms. The host of Alpaca's clock depends on the kind of key."""
+        date = parsedate_tz((self.last_response_headers or {}).get("Date", ""))
+        return mktime_tz(date) * 1000 if date else None
 
     async def _latest(self) -> dict[str, Row]:
         query = {"symbols": ",".join(self._tickers.values()), "feed": self.options["stocks"]}

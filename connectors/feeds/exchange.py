@@ -1,7 +1,8 @@
 """Market data of an exchange through ccxt: trades, quotes with their depth, and closed bars, over WebSocket or REST.
 
-After a disconnect, missed trades and bars are fetched by REST before new ones are published. Missed quotes are lost and
-show only as staleness. Quotes wait for the missed bars, or the book would build bars of its own from them.
+After a disconnect, missed trades and bars are fetched by REST before new ones are published. Missed quotes are lost.
+Quotes wait for the missed bars, or the book would build bars of its own from them. A silent stream is checked by REST,
+which stands in for it while it is dead.
 """
 
 from __future__ import annotations
@@ -16,11 +17,13 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.exchanges import ccxt
+from quorum.connectors.feeds.bar_feed import Bars, JoinedBars, last_close
 from quorum.connectors.feeds.market import Fields, bar_of, converted, quote_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.feeds.trade_feed import Bars, JoinedBars, TradeFeed, last_close
+from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.venue import (
+    LONGEST_LAG_NS,
     Traits,
     as_feed_error,
     asked_wait_s,
@@ -34,12 +37,14 @@ from quorum.connectors.feeds.venue import (
     timeframe_within,
     together,
     traits_of,
+    venue_time,
     why_no_rates,
 )
+from quorum.connectors.feeds.watchdog import InstrumentWatch, StreamWatch, Watchdog, has_moved, try_request
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import FeedError, UnreachableError
-from quorum.schemas.events.market import BarClosed, FundingSettled, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 
 FUNDING_POLL_S = 30.0
 """Half the default of `stale_s`, so that a feed of nothing but rates does not count as silent."""
@@ -47,6 +52,8 @@ SAMPLE_CHECKS = 10
 """Number of times in `quote_every_s` that held quotes are looked at."""
 HOURS_PER_OPEN_HOUR, LONGEST_CLOSE_NS = 6, 5 * NS_PER_DAY
 """How much further back the history of a stock begins. It trades for 32.5 of a week's 168 hours."""
+FETCHED = "fetched"
+"""Marks a ticker that a request has returned."""
 Job = Coroutine[Any, Any, None]
 _PREPARED: dict[bytes, dict[str, Any]] = {}
 """Markets that `prepare` has loaded, by the feed's settings, until such a feed runs."""
@@ -65,6 +72,7 @@ class Exchange:
         self._interval_ns = interval_ns_of(settings.interval)
         self._markets: dict[str, Any] | None = None
         self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.publish]
+        self._watchdog = Watchdog(settings.publish, settings.stale_s)
         venue = make_venue(settings)
         self._traits = traits_of(venue)
         is_lacking = settings.interval in self._traits.zoned or settings.interval not in (venue.timeframes or ())
@@ -77,8 +85,8 @@ class Exchange:
     ) -> tuple[list[BarClosed], list[str]]:
         """Check the symbols. Return up to `count` past bars of each instrument that this feed has, and warnings.
 
-        If the feed publishes such bars, the newest is left to it. Raises FeedError for an unknown symbol, and
-        UnreachableError if a request fails.
+        If the feed publishes such bars, the newest is left to it. A bar that may still change is left out. Raises
+        FeedError for an unknown symbol, and UnreachableError if a request fails.
         """
         settings, bar_ns = self._settings, bar_s * NS_PER_S
         venue = make_venue(settings, _PREPARED.get(msgspec.json.encode(settings)))
@@ -88,7 +96,7 @@ class Exchange:
         until, length = last_close(now, bar_ns), (count + continues) * bar_ns
         if settings.has_stocks:
             length, venue.options["adjustment"] = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS, "split"
-        span = max(0, until - length) // NS_PER_MS, until // NS_PER_MS
+        span = max(0, until - length) // NS_PER_MS, (until if continues else now) // NS_PER_MS
         bars: list[BarClosed] = []
         try:
             _PREPARED[msgspec.json.encode(settings)] = markets = await venue.load_markets()
@@ -98,7 +106,10 @@ class Exchange:
                 return [], [*warnings, f"no candles of {venue.id} add up to {bar_s} s, so the book warms up live"]
             for symbol, each in own.items() if count else ():
                 rows = await candles_between(venue, symbol, bar_s, *span)
-                bars += (bar_of(row, each.id, bar_ns, now) for row in (rows[:-1] if continues else rows)[-count:])
+                final_at = rows[-1][0] * NS_PER_MS + bar_ns + LONGEST_LAG_NS if rows else 0
+                if continues or now < final_at or await venue_time(venue, now) < final_at:
+                    rows = rows[:-1]
+                bars += (bar_of(row, each.id, bar_ns, now) for row in rows[-count:])
         except FeedError:
             raise
         except Exception as error:  # noqa: BLE001 - as in `run`
@@ -143,44 +154,47 @@ class Exchange:
 
     def _jobs(self, venue: Any, keys: dict[str, str], sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
         settings = self._settings
-        quotes = Quotes(keys, sink, self._traits, settings.quote_every_s, settings.depth)
+        watches = {key: self._watchdog.watch(sink, key) for key in keys.values()}
+        quotes = Quotes(keys, sink, watches, self._traits, settings.quote_every_s, settings.depth)
         backfill_ns, polls = int(settings.backfill_s * NS_PER_S), settings.transport == "rest"
         tap(venue, sink, quotes.process)
         for symbol, key in keys.items():
             last_bar = since.get((BarClosed, key))
             if "trades" in settings.publish:
-                trade_feed = TradeFeed(venue, symbol, key, sink, traits_of(venue, symbol))
+                trade_feed = TradeFeed(venue, symbol, key, sink, watches[key], traits_of(venue, symbol))
                 trade_feed.resume(since.get((TradeTicked, key)), backfill_ns)
-                yield self._poll(trade_feed.repair, sink) if polls else trade_feed.watch()
+                yield from [] if polls else [trade_feed.watch()]
+                yield self._poll(trade_feed.fetch)
             if "bars" in settings.publish:
                 kind, per_page = JoinedBars if self._joins else Bars, candles_per_page(venue, symbol)
-                bars = quotes.bars[key] = kind(venue, symbol, key, sink, settings.interval, self._interval_ns, per_page)
+                bars = quotes.bars[key] = kind(venue, symbol, key, sink, watches[key], settings.interval, per_page)
                 if last_bar is None and "quotes" in settings.publish:  # a bar must precede the first quote
                     last_bar = Newest(last_close(sink.now(), self._interval_ns) - self._interval_ns, "")
                 bars.resume(last_bar, backfill_ns)
-                yield from self._bar_jobs(venue, symbol, bars)
+                yield self._bar_job(venue, bars)
             if "funding" in settings.publish:
                 newest = since.get((FundingSettled, key), last_bar)
                 after_ns = max(newest.occurred_at if newest else 0, sink.now() - backfill_ns)
                 yield _poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.publish) == 1)
         if "quotes" in settings.publish:
-            yield from [self._poll(partial(quotes.fetch, venue), sink)] if polls else quotes.watch(venue)
+            yield from [] if polls else quotes.watch(venue)
+            yield self._poll(partial(quotes.fetch, venue))
             if settings.quote_every_s:
                 yield quotes.sample()
+        yield self._watchdog.run(sink)
 
-    def _bar_jobs(self, venue: Any, symbol: str, bars: Bars) -> list[Job]:  # noqa: ANN401
-        interval = self._settings.interval
-        if self._settings.transport == "rest" or self._joins or not venue.has.get("watchOHLCV"):
-            is_alone = {"trades", "quotes"}.isdisjoint(self._settings.publish)  # or it would hide their dead stream
-            return [bars.poll(self._settings.stale_s / 2 if is_alone else 0.0)]
-        if interval in self._traits.zoned_streams:  # the stream is only a sign of life
-            return [bars.poll(), _watch_forever(venue.watch_ohlcv, symbol, interval)]
-        return [bars.watch()]
+    def _bar_job(self, venue: Any, bars: Bars) -> Job:  # noqa: ANN401
+        settings = self._settings
+        is_alone = {"trades", "quotes"}.isdisjoint(settings.publish)  # then only bars show that the venue is alive
+        has_stream = venue.has.get("watchOHLCV") and not (
+            self._joins or settings.interval in self._traits.zoned_streams
+        )
+        follow = bars.watch if has_stream and settings.transport == "websocket" else bars.poll
+        return follow(settings.stale_s / 2 if is_alone else 0.0)
 
-    async def _poll(self, fetch: Callable[[], Awaitable[None]], sink: Sink) -> None:
+    async def _poll(self, fetch: Callable[[], Awaitable[None]]) -> None:
         while True:
             await fetch()
-            sink.heartbeat()
             await asyncio.sleep(self._settings.poll_s)
 
 
@@ -191,7 +205,7 @@ def _unfit_filters(venue: Any, symbol: str, instrument: Instrument) -> Iterator[
         ("lot_size", instrument.lot_size, steps.get("amount")),
         ("tick_size", instrument.tick_size, steps.get("price")),
     ):
-        if theirs and ours % (step := Decimal(str(theirs))):
+        if theirs and ours and ours % (step := Decimal(str(theirs))):
             yield f"{instrument.id}: {venue.id} would not accept {name} {ours:f}; set it to a multiple of {step:f}"
 
 
@@ -219,17 +233,28 @@ async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns:
 class Quotes:
     """Best bids and offers of all symbols. If a venue does not number its quotes, only changed ones are published.
 
-    With `every_s`, each symbol's newest quote is published at that interval instead, changed or not. Depth comes from
-    ccxt's order book. Where ccxt finds a gap in its changes, it raises, and the feed starts again from a snapshot.
+    With `every_s`, each symbol's newest quote is published at that interval instead, changed or not, until the
+    market trades away from it. Depth comes from ccxt's order book. Where ccxt finds a gap in its changes, it raises,
+    and the feed starts again from a snapshot.
     """
 
-    def __init__(self, keys: dict[str, str], sink: Sink, traits: Traits, every_s: float = 0.0, depth: int = 1) -> None:
+    def __init__(
+        self,
+        keys: dict[str, str],
+        sink: Sink,
+        watches: dict[str, InstrumentWatch],
+        traits: Traits,
+        every_s: float = 0.0,
+        depth: int = 1,
+    ) -> None:
         self._keys, self._sink, self._traits, self._every_s, self._depth = keys, sink, traits, every_s, depth
+        self._watches = watches
+        self._follows_trades = False
+        """Whether the stream is a ticker, which some venues send only after a trade."""
         self.bars: dict[str, Bars] = {}
         """The bars that a key's quotes wait for."""
         self._held: dict[str, Fields] = {}
         self._due_at: dict[str, int] = {}
-        self._last: dict[str, tuple[float, ...]] = {}
         self._unnumbered = 0
         """Last number assigned to a quote without its own: the current time, made unique."""
 
@@ -238,6 +263,14 @@ class Quotes:
         key = self._keys.get(ticker.get("symbol") or "")
         if key is None:
             return
+        watch = self._watches[key]
+        is_frozen = watch.is_quote_outdated and watch.quote and watch.quote.bid == ticker.get("bid")
+        if not (is_frozen or (FETCHED in ticker and watch.quotes.is_subscribed)):
+            watch.quotes.heard()
+        self._offer(key, ticker)
+
+    def _offer(self, key: str, ticker: Fields) -> None:
+        """Publish a quote, or hold it until it is due."""
         now = self._sink.now()
         if now < self._due_at.get(key, 0) or (key in self.bars and not self.bars[key].has_caught_up):
             self._held[key] = ticker
@@ -248,19 +281,28 @@ class Quotes:
         self._unnumbered = max(now, self._unnumbered + 1)
         convert = partial(quote_of, ticker, key, now, self._traits, self._unnumbered)
         if event := converted(self._sink, f"{key}: a quote", ticker.get("info"), convert):
-            shown = event.bid, event.ask, event.bid_size, event.ask_size, *event.depth
-            last, self._last[key] = self._last.get(key), shown
-            if self._every_s or (self._traits.quote_number and self._depth == 1) or last != shown:
-                self._sink.put(event)
-            else:
-                self._sink.skip("unchanged")
+            self._publish(event, is_fetched=FETCHED in ticker)
+
+    def _publish(self, quote: QuoteTicked, *, is_fetched: bool) -> None:
+        watch = self._watches[quote.key]
+        stream, last = watch.quotes, watch.quote
+        stands_in = is_fetched and stream.is_subscribed
+        is_changed = watch.on_quote(quote)
+        if stands_in and has_moved(last, quote) and (not self._follows_trades or watch.traded_at > stream.heard_at):
+            stream.missed()
+        repeats = self._every_s or (self._traits.quote_number and self._depth == 1)
+        may_be_closed = stands_in and not stream.missed_at
+        if is_changed or (repeats and not (watch.is_quote_outdated or may_be_closed)):
+            self._sink.put(quote)
+        else:
+            self._sink.skip("unchanged")
 
     async def sample(self) -> None:
         """Publish each held quote once it is due, forever, so that the last one before a lull is not lost."""
         while True:
             await asyncio.sleep(self._every_s / SAMPLE_CHECKS)
-            for ticker in list(self._held.values()):
-                self.process(ticker)
+            for key, ticker in list(self._held.items()):
+                self._offer(key, ticker)
 
     def _needs_book(self, venue: Any) -> bool:  # noqa: ANN401
         """Return whether to sample the order book: many tickers lack the sizes, without which no paper order fills."""
@@ -271,10 +313,13 @@ class Quotes:
     def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401
         """Subscribe through whichever channel the venue has, or raise FeedError. `tap` publishes the quotes."""
         symbols = list(self._keys)
+        for watch in self._watches.values():
+            watch.quotes.is_subscribed = True
         by_ticker = self._depth == 1 and not (self._needs_book(venue) and venue.has.get("watchOrderBook"))
         if by_ticker and venue.has.get("watchBidsAsks"):
             return [_watch_forever(venue.watch_bids_asks, symbols)]
         if by_ticker and venue.has.get("watchTicker"):
+            self._follows_trades = True
             return [_watch_forever(venue.watch_ticker, symbol) for symbol in symbols]
         if venue.has.get("watchOrderBook"):
             return [self._watch_book(venue, symbol) for symbol in symbols]
@@ -282,30 +327,44 @@ class Quotes:
 
     async def _watch_book(self, venue: Any, symbol: str) -> None:  # noqa: ANN401
         while True:
-            self._process_top(symbol, await next_update(venue.watch_order_book(symbol)))
+            self.process(self._top_of(symbol, await next_update(venue.watch_order_book(symbol))))
 
     async def fetch(self, venue: Any) -> None:  # noqa: ANN401
-        """Request all quotes once."""
-        by_ticker = not (self._needs_book(venue) or self._traits.polls_book)
-        if by_ticker and venue.has.get("fetchBidsAsks"):
-            for ticker in (await venue.fetch_bids_asks(list(self._keys))).values():
-                self.process(ticker)
-            return
-        for symbol in self._keys:
-            if by_ticker and venue.has.get("fetchTicker"):
-                self.process(await venue.fetch_ticker(symbol))
-            else:
-                self._process_top(symbol, await venue.fetch_order_book(symbol))
+        """Request the quotes that no stream delivers."""
+        streams = {symbol: self._watches[key].quotes for symbol, key in self._keys.items()}
+        due = [symbol for symbol, each in streams.items() if not each.is_subscribed or each.take_request()]
+        at_once = due and self._polls_ticker(venue) and venue.has.get("fetchBidsAsks")
+        for symbols in [due] if at_once else [[symbol] for symbol in due]:
+            asked = {symbol: streams[symbol] for symbol in symbols}
+            await try_request(venue, self._sink, partial(self._request, venue, asked), *asked.values())
 
-    def _process_top(self, symbol: str, book: Fields) -> None:
-        if book["bids"] and book["asks"]:
-            (bid, bid_size), (ask, ask_size) = book["bids"][0][:2], book["asks"][0][:2]
-            if self._depth > 1 and bid > ask:  # a level whose removal was lost would stay forever
-                raise FeedError(f"the order book of {symbol} is crossed")
-            top = {"symbol": symbol, "bid": bid, "bidVolume": bid_size, "ask": ask, "askVolume": ask_size}
-            # Copies, because ccxt changes its levels in place while a quote is held.
-            levels = {side: [level[:2] for level in book[side][: self._depth]] for side in ("bids", "asks")}
-            self.process(top | levels | {"timestamp": book.get("timestamp")})
+    def _polls_ticker(self, venue: Any) -> bool:  # noqa: ANN401
+        return not (self._needs_book(venue) or self._traits.polls_book)
+
+    async def _request(self, venue: Any, streams: dict[str, StreamWatch]) -> None:  # noqa: ANN401
+        asked_at, first = self._sink.now(), next(iter(streams))
+        if self._polls_ticker(venue) and venue.has.get("fetchBidsAsks"):
+            tickers = await venue.fetch_bids_asks(list(streams))
+        elif self._polls_ticker(venue) and venue.has.get("fetchTicker"):
+            tickers = {first: await venue.fetch_ticker(first)}
+        else:
+            tickers = {first: self._top_of(first, await venue.fetch_order_book(first))}
+        for symbol, stream in streams.items():
+            is_overtaken = stream.is_subscribed and stream.heard_at > asked_at
+            if symbol in tickers and not is_overtaken:
+                self.process(tickers[symbol] | {FETCHED: True})
+
+    def _top_of(self, symbol: str, book: Fields) -> Fields:
+        """Return an order book as a ticker, which is empty if one side is."""
+        if not (book["bids"] and book["asks"]):
+            return {}
+        (bid, bid_size), (ask, ask_size) = book["bids"][0][:2], book["asks"][0][:2]
+        if self._depth > 1 and bid > ask:  # a level whose removal was lost would stay forever
+            raise FeedError(f"the order book of {symbol} is crossed")
+        top = {"symbol": symbol, "bid": bid, "bidVolume": bid_size, "ask": ask, "askVolume": ask_size}
+        # Copies, because ccxt changes its levels in place while a quote is held.
+        levels = {side: [level[:2] for level in book[side][: self._depth]] for side in ("bids", "asks")}
+        return top | levels | {"timestamp": book.get("timestamp")}
 
 
 async def _watch_forever(watch: Any, *args: Any) -> None:  # noqa: ANN401

@@ -11,12 +11,14 @@ from datetime import UTC, datetime
 from typing import Any
 
 from quorum.connectors.extras import not_installed
+from quorum.connectors.feeds.bar_feed import Bars
 from quorum.connectors.feeds.exchange import Job, Quotes
+from quorum.connectors.feeds.market import bar_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import IbFeed
-from quorum.connectors.feeds.trade_feed import Bars
 from quorum.connectors.feeds.venue import Traits, as_feed_error, interval_ns_of, together
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
+from quorum.connectors.feeds.watchdog import InstrumentWatch, Watchdog
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
 
@@ -27,7 +29,9 @@ UNSUBSCRIBED_CODES = (1101, 10182)
 """Codes after which TWS stays connected, but sends no more of the data that was subscribed to."""
 MIN_SPAN_S = 120
 """Shortest span of history that IB accepts, in seconds."""
-CONNECT_S = 10.0
+CONNECT_S, TIME_REQUEST_S = 10.0, 2.0
+STALE_S = 60.0
+"""Silence after which a stream can be found dead, unless `stale_s` is set."""
 
 
 class InteractiveBrokers:
@@ -46,6 +50,7 @@ class InteractiveBrokers:
         self._api: Any = ib_async
         self._name, self._settings = name, settings
         self._interval_ns = interval_ns_of(settings.interval)
+        self._watchdog = Watchdog(settings.publish, settings.stale_s or STALE_S)
         self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.publish]
 
     async def run(self, sink: Sink, since: Since) -> None:
@@ -89,13 +94,15 @@ class InteractiveBrokers:
         settings = self._settings
         yield self._fail_on_disconnect(lost)
         for key, contract in contracts.items():
+            watch = self._watchdog.watch(sink, key)
             if "bars" in settings.publish:
                 history = History(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
-                bars = Bars(history, key, key, sink, settings.interval, self._interval_ns)
+                bars = Bars(history, key, key, sink, watch, settings.interval)
                 bars.resume(since.get((BarClosed, key)), int(settings.backfill_s * NS_PER_S))
                 yield bars.watch()
             if "quotes" in settings.publish:
-                yield _watch_quotes(ib, contract, key, sink)
+                yield _watch_quotes(ib, contract, key, sink, watch)
+        yield self._watchdog.run(sink)
 
 
 class History:
@@ -104,6 +111,7 @@ class History:
     def __init__(self, ib: Any, contract: Any, interval_ns: int, bar_size: str, sink: Sink) -> None:  # noqa: ANN401
         self._ib, self._contract, self._sink = ib, contract, sink
         self._interval_ns, self._bar_size = interval_ns, bar_size
+        self.id, self.has = "ib", {"fetchTime": True}
         self._live: Any = None
         self._changed = asyncio.Event()
         self._returned_count = 0
@@ -131,6 +139,13 @@ class History:
         bars = await self._request(max(MIN_SPAN_S, span_s), live=False)
         return [candle for candle in map(_candle, bars) if candle[0] >= (since_ms or 0)]
 
+    async def fetch_time(self) -> int | None:
+        """Return IB's time in ms, or None if TWS ignores the request, as it does when several come at once."""
+        try:
+            return _ms(await asyncio.wait_for(self._ib.reqCurrentTimeAsync(), TIME_REQUEST_S))
+        except TimeoutError:
+            return None
+
     async def _request(self, span_s: int, *, live: bool) -> Any:  # noqa: ANN401
         day_s = NS_PER_DAY // NS_PER_S
         duration = f"{span_s} S" if span_s <= day_s else f"{-(-span_s // day_s)} D"
@@ -154,8 +169,9 @@ def _ms(at: datetime) -> int:
     return round(at.astimezone(UTC).timestamp() * NS_PER_S) // NS_PER_MS
 
 
-async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink) -> None:  # noqa: ANN401
-    quotes = Quotes({key: key}, sink, Traits())
+async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink, watch: InstrumentWatch) -> None:  # noqa: ANN401
+    """Publish a contract's quotes forever. While they are silent, its minute bars show whether it trades."""
+    quotes, watch.quotes.is_subscribed = Quotes({key: key}, sink, {key: watch}, Traits()), True
 
     def on_update(ticker: Any) -> None:  # noqa: ANN401
         for tick in ticker.tickByTicks:
@@ -167,4 +183,9 @@ async def _watch_quotes(ib: Any, contract: Any, key: str, sink: Sink) -> None:  
 
     ticker = ib.reqTickByTickData(contract, "BidAsk")
     ticker.updateEvent += on_update
-    await asyncio.Event().wait()
+    minutes = History(ib, contract, NS_PER_MIN, BAR_SIZES["1m"], sink)
+    while True:
+        await asyncio.sleep(MIN_SPAN_S)
+        if watch.quotes.take_request():
+            for candle in await minutes.fetch_ohlcv(key, "1m", sink.now() // NS_PER_MS - MIN_SPAN_S * 1000, 0):
+                watch.on_bar(bar_of(candle, key, NS_PER_MIN, sink.now()))

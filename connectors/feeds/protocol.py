@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, Protocol
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 REMEMBERED_IDS = 100_000
@@ -57,10 +58,13 @@ class Sink(Protocol):
         """Count something that is deliberately not published. `why` is a fixed phrase of the feed, such as `no key`."""
 
     def refuse(self, reason: str, message: str = "") -> None:
-        """Report unreadable input. It is counted and logged with the start of `message`, and is never fatal.
+        """Report unreadable or missing input. It is counted and logged with the start of `message`, and is not fatal.
 
         `reason` is the feed's own sentence; `message` is what the source sent.
         """
+
+    def alert(self, key: str, severity: Severity, text: str) -> None:
+        """Log a change in the health of an instrument's data, and tell the operators of the books that trade it."""
 
 
 class Feed(Protocol):

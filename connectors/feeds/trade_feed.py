@@ -1,24 +1,20 @@
-"""Publishes the trades and bars of one symbol once and in order. Missed ones are fetched by REST first."""
+"""Publishes the trades of one symbol once and in order. Missed ones are fetched by REST first."""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from functools import partial
-from math import inf
 from typing import Any
 
-from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of, trade_of
+from quorum.connectors.feeds.market import Fields, converted, number_of, trade_of
 from quorum.connectors.feeds.protocol import Newest, Sink
-from quorum.connectors.feeds.venue import Traits, candles_between, next_update, paged_candles
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
+from quorum.connectors.feeds.venue import Traits, next_update
+from quorum.connectors.feeds.watchdog import InstrumentWatch, try_request
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.fields import INT64_MAX
 
 MAX_PAGES = 1_000
 """Maximum number of pages per repair, in case a source returns the same page forever."""
-GRACE_NS = 2 * NS_PER_S
-"""Delay after a bar's end before it is requested by REST, so that it includes its last trades."""
-BARS_PAGE = 500
 NEWEST_PAGE = 1_000
 RENUMBERED_MS = 60_000
 """A trade with a lower number that is this much later than the last one is not late: the venue has restarted its
@@ -30,16 +26,14 @@ OFF_BOOK = ("INSURANCE_FUND", "ADL", "NA")
 """Types of Binance's prints that take a trade number, but whose price is far from the market, or zero."""
 
 
-def last_close(now: int, interval_ns: int) -> int:
-    """Return the end of the newest bar that can be requested at `now`, in ns."""
-    return (now - GRACE_NS) // interval_ns * interval_ns
-
-
 class TradeFeed:
     """Publishes the trades of one symbol."""
 
-    def __init__(self, venue: Any, symbol: str, key: str, sink: Sink, traits: Traits) -> None:  # noqa: ANN401
+    def __init__(self, venue: Any, symbol: str, key: str, sink: Sink, watch: InstrumentWatch, traits: Traits) -> None:  # noqa: ANN401
         self._venue, self._symbol, self._key, self._sink, self._traits = venue, symbol, key, sink, traits
+        self._watch, self._began_ms = watch, sink.now() // NS_PER_MS
+        self._turn = asyncio.Lock()
+        """Keeps the stream and the requests that check it from publishing at the same time."""
         self._number: int | None = None
         self._ms: int | None = None
         """Time of the last published trade in ms; `_number` is its number."""
@@ -63,10 +57,33 @@ class TradeFeed:
 
     async def watch(self) -> None:
         """Publish the missed trades, then new ones as they arrive by WebSocket, forever."""
+        self._watch.trades.is_subscribed = True
         if self._number is not None:
-            await self.repair()
+            async with self._turn:
+                await self.repair()
         while True:
-            await self.process(await next_update(self._venue.watch_trades(self._symbol)))
+            trades = await next_update(self._venue.watch_trades(self._symbol))
+            async with self._turn:
+                self._watch.trades.heard()
+                await self.process(trades)
+
+    async def fetch(self) -> None:
+        """Request the new trades, unless a stream delivers them."""
+        stream = self._watch.trades
+        if stream.is_subscribed and not stream.take_request():
+            return
+        async with self._turn:
+            before = self._ms
+            request = self._fetch_first if stream.is_subscribed and before is None else self.repair
+            await try_request(self._venue, self._sink, request, stream)
+            if self._ms != before:
+                (stream.missed if stream.is_subscribed else stream.heard)()
+
+    async def _fetch_first(self) -> None:
+        """Publish the trades since the start, of which the stream has delivered none."""
+        for trade in await self._newest():
+            if trade["timestamp"] > self._began_ms:
+                self._publish(trade)
 
     async def process(self, trades: Sequence[Fields]) -> None:
         """Publish new trades in order, after any missing ones before them."""
@@ -166,136 +183,6 @@ class TradeFeed:
             missing = f"{self._number + 1} to {number - 1}"
             self._sink.refuse(f"{self._key}: trades {missing} are missing: the exchange does not return them")
         self._sink.put(event)
+        if trade["timestamp"] > max(self._ms or 0, self._began_ms):
+            self._watch.on_trade(event.price, event.occurred_at)
         self._number, self._ms = number, max(self._ms or 0, event.occurred_at // NS_PER_MS)
-
-
-class Bars:
-    """Publishes the closed bars of one symbol."""
-
-    _longest_grid_ns = NS_PER_DAY
-    """Venues begin longer bars on different days: Binance's weeks on Monday, and Kraken's on Thursday."""
-
-    def __init__(
-        self,
-        venue: Any,  # noqa: ANN401
-        symbol: str,
-        key: str,
-        sink: Sink,
-        timeframe: str,
-        interval_ns: int,
-        per_page: int = 0,
-    ) -> None:
-        """`per_page` is the venue's limit of candles in a response; 0 if each response reaches the present."""
-        self._venue, self._symbol, self._key, self._sink = venue, symbol, key, sink
-        self._timeframe, self._interval_ns, self._per_page = timeframe, interval_ns, per_page
-        self._grid_ns = min(interval_ns, self._longest_grid_ns or interval_ns)
-        """Bars end at multiples of this."""
-        self._next_ms: int | None = None
-        """Earliest opening time of the next bar to publish."""
-        self._open: dict[int, Sequence[Any]] = {}
-        """Latest state of unpublished bars by opening time in ms."""
-        self.has_caught_up = False
-        """Whether the bars that had closed at the start have been published."""
-
-    def resume(self, newest: Newest | None, backfill_ns: int) -> None:
-        """Continue after the last published bar, unless the gap is too long to be repaired here."""
-        if newest is None:
-            return
-        if self._sink.now() - newest.occurred_at > backfill_ns + self._interval_ns:
-            self._sink.refuse(f"{self._key}: the gap since the last bar exceeds backfill_s and is not filled")
-            return
-        self._next_ms = newest.occurred_at // NS_PER_MS
-
-    async def poll(self, beat_s: float = 0.0) -> None:
-        """Publish each bar soon after its end, forever, by REST. With `beat_s`, poll that often as a sign of life."""
-        if self._next_ms is None:
-            self._next_ms = self._opening_ms(self._sink.now())
-        while True:
-            await self.repair()
-            self.has_caught_up = True
-            if beat_s:
-                self._sink.heartbeat()
-            await asyncio.sleep(min(self._wait_s(), beat_s or inf))
-
-    async def watch(self) -> None:
-        """Publish each bar once the next one begins, forever. If no update of the next bar arrives, use REST."""
-        if self._next_ms is not None:
-            await self.repair()
-        self.has_caught_up = True
-        while True:
-            try:
-                async with asyncio.timeout(self._wait_s()):
-                    candles = await next_update(self._venue.watch_ohlcv(self._symbol, self._timeframe))
-            except TimeoutError:
-                if self._next_ms is None:  # ib_async never updates a subscription that began without bars
-                    self._next_ms = self._opening_ms(self._sink.now() - self._grid_ns)
-                await self.repair()
-            else:
-                await self.process(candles)
-
-    def _opening_ms(self, at: int) -> int:
-        """Return the earliest time at which a bar that is open at `at` can have opened."""
-        return (at - at % self._grid_ns + self._grid_ns - self._interval_ns) // NS_PER_MS
-
-    def _wait_s(self) -> float:
-        """Return the time until the current bar may have ended and the grace period is over."""
-        now = self._sink.now() - GRACE_NS
-        return (self._grid_ns - now % self._grid_ns) / NS_PER_S
-
-    async def process(self, candles: Sequence[Sequence[Any]]) -> None:
-        """Store the state of bars. Once a later bar begins, publish those before it."""
-        for candle in candles:
-            if self._next_ms is None:
-                self._next_ms = int(candle[0])
-            if candle[0] >= self._next_ms:
-                self._open[int(candle[0])] = candle
-        for opened_ms in sorted(self._open)[:-1]:
-            if opened_ms > (self._next_ms or 0):
-                await self.repair(before_ms=opened_ms)
-            self._publish(self._open[opened_ms])
-        self._open = {at: candle for at, candle in self._open.items() if at >= (self._next_ms or 0)}
-
-    async def repair(self, before_ms: int | None = None) -> None:
-        """Fetch and publish the closed bars from the next one on, up to `before_ms`."""
-        for _ in range(MAX_PAGES):
-            previous = self._next_ms
-            page = sorted(candle for candle in await self._page() if candle[0] is not None)
-            for candle in page:
-                is_closed = candle[0] < page[-1][0] or self._is_over(candle)
-                if is_closed and (before_ms is None or candle[0] < before_ms):
-                    self._publish(candle)
-            if previous == self._next_ms:
-                return
-
-    async def _page(self) -> Any:  # noqa: ANN401 - ccxt's candles
-        """Fetch the next candles, also if nobody has traded for longer than a page."""
-        fetch, step = partial(self._venue.fetch_ohlcv, self._symbol, self._timeframe), self._interval_ns // NS_PER_MS
-        page = await fetch(self._next_ms, BARS_PAGE)
-        if page or not self._per_page or self._next_ms is None:
-            return page
-        searched = self._next_ms + min(BARS_PAGE, self._per_page) * step
-        return await paged_candles(fetch, searched, self._sink.now() // NS_PER_MS, step, self._per_page)
-
-    def _is_over(self, candle: Sequence[Any]) -> bool:
-        return bool(candle[0] * NS_PER_MS + self._interval_ns + GRACE_NS <= self._sink.now())
-
-    def _publish(self, candle: Sequence[Any]) -> None:
-        if self._next_ms is not None and candle[0] < self._next_ms:
-            return
-        sink, key = self._sink, self._key
-        if event := converted(
-            sink, f"{key}: a bar", candle, lambda: bar_of(candle, key, self._interval_ns, sink.now())
-        ):
-            sink.put(event)
-            self._next_ms = event.occurred_at // NS_PER_MS
-
-
-class JoinedBars(Bars):
-    """Bars of a length that the venue lacks, joined from its shorter candles. They can only be polled."""
-
-    _longest_grid_ns = 0
-
-    async def _page(self) -> list[list[Any]]:
-        until_ms = last_close(self._sink.now(), self._interval_ns) // NS_PER_MS
-        bar_s = self._interval_ns // NS_PER_S
-        return await candles_between(self._venue, self._symbol, bar_s, self._next_ms or until_ms, until_ms)

@@ -7,11 +7,12 @@ message that it cannot parse. Here every quote is passed on, and such a message 
 from __future__ import annotations
 
 import asyncio
-import os
 import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
+from itertools import pairwise
 from operator import itemgetter
 from pkgutil import resolve_name
 from typing import Any, Literal, TypeVar
@@ -19,12 +20,13 @@ from typing import Any, Literal, TypeVar
 import msgspec
 from msgspec import Struct
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import ALPACA_KEYS, bound_to, origin_of, require_bound, secret_in
 from quorum.connectors.retries import retry_delay_s
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
 
 TRADE_BUFFER_SIZE = 10_000
@@ -35,6 +37,8 @@ RATES_SPAN_MS = (RATES_PER_PAGE - 1) * 3_600_000
 """A span that fits a page even while funding is hourly."""
 CANDLES_PER_PAGE = 300
 """Candles per request if ccxt does not know the exchange's limit."""
+LONGEST_LAG_NS = 20 * NS_PER_MIN
+"""Age from which a candle without a successor needs no second look. Delayed data is 15 minutes late."""
 MAX_REASON_CHARS = 300
 FIRST_ERROR_STATUS = 400
 Ticker = dict[str, Any]
@@ -81,10 +85,20 @@ class Traits(Struct, frozen=True):
     """Field of a candle with its volume in contracts, the unit of orders and trades, if ccxt reads that in coins."""
     limit_hides_past: bool = False
     """Whether a request with a limit returns a contract's newest candles, whatever its start."""
+    gapless: bool = False
+    """Whether it never closes and lists candles without trades too, so that a missing candle is a fault."""
+    candle_pause_s: float = 3.0
+    """Longest pause between two updates of a busy market's candle. After a longer one, some may have been lost."""
 
 
 _TESTED: dict[str, Any] = {"ticker_sizes": True, "zoned_streams": ()}
-_BINANCE: dict[str, Any] = _TESTED | {"consecutive": True, "quote_number": "u", "quote_ms": "T", "history": "by_number"}
+_BINANCE: dict[str, Any] = _TESTED | {
+    "consecutive": True,
+    "quote_number": "u",
+    "quote_ms": "T",
+    "history": "by_number",
+    "gapless": True,
+}
 _SPOT = Traits(**_BINANCE, by_number="publicGetHistoricalTrades", recent="publicGetTrades")
 TRAITS: dict[str, Traits] = {
     "binance": _SPOT,
@@ -92,13 +106,14 @@ TRAITS: dict[str, Traits] = {
     "binanceusdm": Traits(
         **_BINANCE, by_number="fapiPublicGetHistoricalTrades", recent="fapiPublicGetTrades", page=500, trade_type="X"
     ),
-    "binancecoinm": Traits(**_TESTED, history="by_number", trade_type="X"),
+    "binancecoinm": Traits(**_TESTED, history="by_number", trade_type="X", gapless=True),
     "coinbase": Traits(**_TESTED, consecutive=True, newest_first=True, polls_book=True),
     "kraken": Traits(**_TESTED, consecutive=True, history="by_cursor"),
-    "bybit": Traits(rates_end="endTime"),
+    "bybit": Traits(rates_end="endTime", gapless=True),
+    "ib": Traits(candle_pause_s=10.0),
     "htx": Traits(zoned=("1d",), contracts="vol", limit_hides_past=True),
     "blofin": Traits(contracts=5),
-    **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after", contracts=5)),
+    **dict.fromkeys(("okx", "myokx", "okxus"), Traits(rates_end="after", contracts=5, gapless=True)),
 }
 
 
@@ -110,7 +125,7 @@ def traits_of(venue: Any, symbol: str = "") -> Traits:  # noqa: ANN401
 
 
 def make_venue(
-    settings: ExchangeFeed, markets: Mapping[str, Any] | None = None, environment: Mapping[str, str] = os.environ
+    settings: ExchangeFeed, markets: Mapping[str, Any] | None = None, environment: Mapping[str, str] = VARIABLES
 ) -> Any:  # noqa: ANN401 - ccxt's classes share no useful type
     """Return the ccxt exchange, not yet connected.
 
@@ -342,13 +357,18 @@ def candles_per_page(venue: Any, symbol: str) -> int:  # noqa: ANN401
 async def paged_candles(fetch: Fetch, since: int, until: int, step: int, per_page: int) -> list[Candle]:
     """Return the candles of `step` ms that opened in [since, until), in ms, oldest first.
 
-    An empty page is not the end: some venues, such as Coinbase, search only the time that one page spans.
+    An empty page is not the end: some venues, such as Coinbase, search only the time that one page spans. A page
+    with a gap is requested once more from there.
     """
     found: list[Candle] = []
     while since < until:
         limit = min(per_page, -(-(until - since) // step))
-        answer = await fetch(since, limit)
-        page = sorted((each for each in answer if each[0] is not None and each[0] >= since), key=itemgetter(0))
+        listed = {each[0]: each for each in await fetch(since, limit) if each[0] is not None and each[0] >= since}
+        steps = pairwise([since - step, *sorted(listed)])
+        if (gap := next((a + step for a, b in steps if b - a >= 2 * step), until)) < until:
+            last = max(listed)
+            listed |= {each[0]: each for each in await fetch(gap, limit) if gap <= (each[0] or 0) <= last}
+        page = sorted(listed.values(), key=itemgetter(0))
         found += (each for each in page if each[0] < until)
         since = page[-1][0] + step if page else since + limit * step
     return found
@@ -360,6 +380,14 @@ async def candles_between(venue: Any, symbol: str, bar_s: int, since: int, until
     fetch = partial(venue.fetch_ohlcv, symbol, timeframe)
     parts = await paged_candles(fetch, since, until, part_s * 1000, candles_per_page(venue, symbol))
     return joined_candles(parts, bar_s * 1000)
+
+
+async def venue_time(venue: Any, now: int) -> int:  # noqa: ANN401
+    """Return `now`, or the venue's time if it tells an earlier one, in ns: this machine's clock may run ahead."""
+    with suppress(ccxt.BaseError):
+        if venue.has.get("fetchTime") and (ms := await venue.fetch_time()):
+            return min(now, int(ms) * NS_PER_MS)
+    return now
 
 
 def joined_candles(parts: Iterable[Candle], step: int) -> list[Candle]:

@@ -7,27 +7,30 @@ do its feeds. If the new ones cannot be used, the old ones go on, because open p
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from logging import getLogger
+from queue import SimpleQueue
 
 from msgspec.structs import replace
 
 from quorum.connectors.feeds.implied import LEVELS, implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
+from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import FeedError, SecretError, UnreachableError
+from quorum.schemas.errors import FeedError, LogError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved
 from quorum.schemas.events.market import BarClosed
-from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed
+from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.history import check_feeds, history_ends, venue_histories
 from quorum.streams.ops.warmup import WarmUp
-from quorum.streams.processing.feeding import FeedHost, newest_events
+from quorum.streams.processing.feeding import FeedAlert, FeedHost, newest_events
 from quorum.streams.shutdown import END_S
 from quorum.streams.supervision import Part, Threads, Turns, supervise
 
@@ -66,6 +69,17 @@ class FeedPlan:
         return [instrument for book in books for instrument in unfed(book, feeds)]
 
 
+def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[AlertRaised]:
+    """Yield one event per severity for the alerts about a book's instruments: a dead socket silences many at once."""
+    ids = {each.id for each in book.instruments}
+    for severity in dict.fromkeys(each.severity for each in alerts):
+        if texts := [each.text for each in alerts if each.key in ids and each.severity == severity]:
+            text = "; ".join(texts)[:MAX_NOTE_CHARS]
+            yield derived_event(
+                AlertRaised, book.name, f"{PART}/{severity}", now, book=book.name, at=now, severity=severity, text=text
+            )
+
+
 class BookFeeds(Part):
     """The feeds of the running books that have these names."""
 
@@ -82,6 +96,7 @@ class BookFeeds(Part):
         """`moved_from` is the log that a book has just left. Streams without events here continue from there."""
         self._log, self._registry, self._names, self._plan = event_log, registry, names, plan
         self._health, self._operator, self._moved_from = health, operator, moved_from
+        self._alerts = SimpleQueue[FeedAlert]()
 
     def turns(self) -> Turns:
         """Start and end the feeds' threads as the books change."""
@@ -91,6 +106,7 @@ class BookFeeds(Part):
             while True:
                 yield POLL_S
                 books = [book for book in self._registry.books if book.name in self._names]
+                self._raise_alerts(books)
                 if books == known or not all(map(self._is_read, books)):
                     continue
                 try:
@@ -107,6 +123,16 @@ class BookFeeds(Part):
                     make = partial(self._host, name, feeds[name], ends)
                     threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
                 known, running = books, feeds
+
+    def _raise_alerts(self, books: Sequence[Book]) -> None:
+        """Publish the feeds' alerts. Prices must go on even if this process may not write to that topic."""
+        if alerts := [self._alerts.get() for _ in range(self._alerts.qsize())]:
+            try:
+                self._log.publisher().publish(
+                    [each for book in books for each in alerts_of(book, alerts, time.time_ns())]
+                )
+            except LogError as error:
+                log.error("a feed's alert was not published", extra={"error": str(error)})  # noqa: TRY400
 
     def _is_read(self, book: Book) -> bool:
         """Return whether the sequencer reads a book's market data, which its first clock entry shows."""
@@ -135,7 +161,7 @@ class BookFeeds(Part):
 
     def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedHost:
         feed = open_feed(name, settings)
-        host = FeedHost(self._log, name, feed, self._health, stale_s=settings.stale_s)
+        host = FeedHost(self._log, name, feed, self._health, stale_s=settings.stale_s, on_alert=self._alerts.put)
         host.resume(ends, ())
         if self._moved_from:
             host.resume(*newest_events(self._moved_from, feed.streams))

@@ -9,13 +9,14 @@ import asyncio
 import random
 import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
-from logging import getLogger
-from typing import Any
+from logging import INFO, WARNING, getLogger
+from typing import Any, NamedTuple
 
 from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
+from quorum.schemas.events.notices import Severity
 from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.monitoring.health import Health
@@ -32,12 +33,26 @@ MAX_REASONS = 1_000
 log = getLogger("quorum.feed")
 
 
+class FeedAlert(NamedTuple):
+    """A change in the health of an instrument's data."""
+
+    key: str
+    severity: Severity
+    text: str
+
+
 class HostSink:
     """The sink of one feed: validates, drops recent duplicates, publishes and counts. Only the feed's loop calls it."""
 
-    def __init__(self, send: Callable[[Event], None], meter: FeedMeter, now: Callable[[], int] = time.time_ns) -> None:
+    def __init__(
+        self,
+        send: Callable[[Event], None],
+        meter: FeedMeter,
+        now: Callable[[], int] = time.time_ns,
+        on_alert: Callable[[FeedAlert], None] = lambda _: None,
+    ) -> None:
         """`send` publishes an event; `now` returns the time in ns."""
-        self._send, self._meter, self._now = send, meter, now
+        self._send, self._meter, self._now, self._on_alert = send, meter, now, on_alert
         self._recent_ids = RecentIds()
         self.since: dict[Stream, Newest] = {}
         """Newest event of each stream."""
@@ -86,6 +101,10 @@ class HostSink:
         self._logged[reason] = now
         log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
 
+    def alert(self, key: str, severity: Severity, text: str) -> None:
+        log.log(INFO if severity == "info" else WARNING, text)
+        self._on_alert(FeedAlert(key, severity, text))
+
 
 class FeedHost(Part):
     """A feed, run as part of a worker."""
@@ -99,13 +118,14 @@ class FeedHost(Part):
         *,
         stale_s: float = 0.0,
         jitter: Callable[[], float] = random.random,
+        on_alert: Callable[[FeedAlert], None] = lambda _: None,
     ) -> None:
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
         self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
         self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
         self._meter = FeedMeter(name, feed.streams)
         self._publisher = event_log.publisher()
-        self._sink = HostSink(self._send, self._meter, SteadyClock())
+        self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert)
         health.probe(f"feed {name} is heard", self._silence)
 
     def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:

@@ -52,7 +52,7 @@ def test_backfill_of_a_day_reports_new_rows_and_gaps(served: Served) -> None:
     assert {row["key"] for row in rows(into, "bars")} == {"BTC/USDT@binance"}
     again = backfill(into, "--since", "2024-01-15T01:00", "--until", "2024-01-15T06:00")
     assert "nothing new to fetch" in again.out
-    assert market.asked["/klines"] == 3
+    assert market.asked["/klines"] == 4  # the gap is requested twice
 
 
 @pytest.mark.slow

@@ -19,7 +19,9 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feeding import FeedHost, HostSink
+from quorum.streams.processing.book_feeds import alerts_of
+from quorum.streams.processing.feeding import FeedAlert, FeedHost, HostSink
+from tests.agents.builders import make_book
 from tests.patience import is_reached
 
 T0 = 1_704_189_600 * NS_PER_S
@@ -234,3 +236,13 @@ def test_exports_lag_and_staleness_until_the_feed_ends(name: str) -> None:
     assert value("quorum_feed_lag_seconds", feed=name, type="TradeTicked") == 1
     meter.forget()
     assert value("quorum_feed_staleness_seconds", **labels) is None
+
+
+def test_a_book_gets_one_alert_per_severity_about_its_own_instruments(name: str) -> None:
+    alerts: list[FeedAlert] = []
+    sink = FeedHost(empty_log(), name, Script(), Health("test"), on_alert=alerts.append)._sink
+    for key, text in ((KEY, "a"), ("ETH/USD@test", "b"), (KEY, "c")):
+        sink.alert(key, "warning", text)
+    sink.alert(KEY, "info", "d")
+    events = {each.id: (each.severity, each.text) for each in alerts_of(make_book([KEY]), alerts, T0)}
+    assert list(events.values()) == [("warning", "a; c"), ("info", "d")]

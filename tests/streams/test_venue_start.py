@@ -21,6 +21,7 @@ from quorum.connectors.feeds.implied import implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, open_feed
 from quorum.connectors.feeds.venue import Traits
+from quorum.connectors.feeds.watchdog import InstrumentWatch
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError
@@ -240,7 +241,9 @@ def test_mistakes_are_found_before_the_start(start: Callable[[str], Venue], capl
 def test_sampled_quotes_are_few_and_end_with_the_newest() -> None:
     listener, clock = Listener(open_feed("b", ExchangeFeed(exchange="kraken", symbols=("A/B",)))), Clock()
     listener.sink._now = clock
-    quotes = Quotes({"A/B": "A/B@x"}, listener.sink, Traits(), every_s=0.01)
+    quotes = Quotes(
+        {"A/B": "A/B@x"}, listener.sink, {"A/B@x": InstrumentWatch(listener.sink, "A/B@x", 60)}, Traits(), every_s=0.01
+    )
 
     async def scenario() -> None:
         for bid in range(1, 100):

@@ -137,7 +137,7 @@ def test_fetching_in_steps_gives_the_same_files_as_at_once(days: list[int], mont
     market = bars_of_month()
     fetch(tmp_path / "bits", market, MONTH)
     assert listing(tmp_path / "bits") == listing(month)
-    assert market.asked["/klines"] <= 4 + (11 - max(days)) * 1440 // 1000
+    assert market.asked["/klines"] <= 5 + (11 - max(days)) * 1440 // 1000  # a gap is requested twice
 
 
 @pytest.mark.slow

@@ -20,6 +20,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
+from tests.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
 from tests.contracts.feeds import Listener
 
 ES = "ES/USD@cme"
@@ -97,6 +98,9 @@ class Broker:
                 if asked["keepUpToDate"]:
                     self.live = bars = Bars(broker.history[-2:])
                 return bars
+
+            async def reqCurrentTimeAsync(self) -> datetime:  # noqa: N802
+                return datetime.now(UTC)
 
             def reqTickByTickData(self, contract: Any, kind: str) -> Any:  # noqa: N802
                 self.ticker = SimpleNamespace(tickByTicks=[], updateEvent=Event())
@@ -251,3 +255,19 @@ def test_subscribes_again_when_ib_has_dropped_the_subscriptions(broker: Broker, 
             await listener.until(lambda: any(c is not first and c.ticker for c in broker.clients), task, "another")
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize("kind", ["quotes", "bars"])
+@pytest.mark.parametrize("is_open", [True, False])
+def test_a_silent_subscription_is_renewed_only_if_the_contract_trades(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch, kind: str, is_open: bool
+) -> None:
+    clock = VirtualTime()
+
+    def history(_: Broker) -> list[Any]:
+        return [broker.bar(START_S // MIN_S + n, 100.0) for n in range(1 + is_open * int(clock.at // MIN_S))]
+
+    monkeypatch.setattr(Broker, "history", property(history), raising=False)
+    run = Run(InteractiveBrokers("es", settings(publish=(kind,))), clock, 170)
+    assert (run.severities, len(run.reconnects)) == ([(ES, "warning")] * is_open, is_open)
+    assert len(run.events) == (1 + is_open if kind == "bars" else 0)

@@ -21,6 +21,7 @@ from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed
 from tests.connectors.backfill.fetching import request_for
+from tests.connectors.feeds.faulty_venue import VirtualTime
 from tests.connectors.feeds.texts_told import RecordingSink
 
 SYMBOL, MIDNIGHT, HOUR = "BTC/USDT:USDT", 1_704_067_200_000, 3_600_000
@@ -35,11 +36,11 @@ def client(exchange: str) -> Any:
 
 
 def published(venue: Any, since: Any = None, **settings: Any) -> RecordingSink:
-    """Run a feed at 17:00 until one of the venue's mocks has no answers left."""
+    """Run a feed at 17:00 for a second, or until one of the venue's mocks has no answers left."""
     sink = RecordingSink(lambda: (MIDNIGHT + 17 * HOUR) * NS_PER_MS)
     feed = Exchange("f", ExchangeFeed(exchange=venue.id, symbols=(SYMBOL,), **settings))
     with suppress(StopAsyncIteration):
-        asyncio.run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, since or {})))
+        VirtualTime(0).run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, since or {})), 1)
     return sink
 
 
@@ -136,23 +137,16 @@ def test_missing_rates_are_counted_by_the_interval_of_their_time(tmp_path: Path,
 
 def polled(monkeypatch: pytest.MonkeyPatch, hours: range, **settings: Any) -> tuple[list[Any], list[int]]:
     """Poll candles of `hours.step` hours on a simulated clock. Return the bars, and the heartbeats' times in ms."""
-    venue, now, beats = client("binance"), [MIDNIGHT + hours.start * HOUR], []
-
-    async def sleep(wait_s: float) -> None:
-        now[0] += round(wait_s * 1000)
-        if now[0] > MIDNIGHT + hours.stop * HOUR:
-            raise EOFError
+    venue, time, beats = client("binance"), VirtualTime(hours.start * 3_600), []
 
     async def candles(_: str, __: str, since: int, ___: int) -> object:
-        return [[at, 1, 1, 1, 1, 1] for at in range(MIDNIGHT, now[0], hours.step * HOUR) if at >= since]
+        opens = range(MIDNIGHT, time.now() // NS_PER_MS, hours.step * HOUR)
+        return [[at, 1, 1, 1, 1, 1] for at in opens if at >= since]
 
-    sink, venue.fetch_ohlcv = RecordingSink(lambda: now[0] * NS_PER_MS), candles
-    venue.watch_trades = lambda _: asyncio.Event().wait()
-    monkeypatch.setattr(sink, "heartbeat", lambda: beats.append(now[0]))
-    monkeypatch.setattr(asyncio, "sleep", sleep)
+    sink, venue.fetch_ohlcv = RecordingSink(time.now), candles
+    monkeypatch.setattr(sink, "heartbeat", lambda: beats.append(time.now() // NS_PER_MS))
     feed = Exchange("f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), **settings))
-    with suppress(EOFError):
-        asyncio.run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, {})))
+    time.run(together(feed._jobs(venue, {SYMBOL: "k"}, sink, {})), hours.stop * 3_600)
     return sink.events, beats
 
 
@@ -162,11 +156,9 @@ def test_a_polled_week_is_published_when_it_ends_on_monday(monkeypatch: pytest.M
     assert [bar.observed_at // NS_PER_MS - MIDNIGHT for bar in bars] == [168 * HOUR + 2000, 336 * HOUR + 2000]
 
 
-def test_polled_bars_are_a_sign_of_life_unless_that_would_hide_a_dead_stream(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_polled_bars_are_a_sign_of_life(monkeypatch: pytest.MonkeyPatch) -> None:
     _, beats = polled(monkeypatch, range(2), publish=("bars",), interval="1h", transport="rest")
     assert max(b - a for a, b in pairwise([MIDNIGHT, *beats, MIDNIGHT + 2 * HOUR])) == 30_000
-    bars, beats = polled(monkeypatch, range(4), publish=("bars", "trades"), interval="3h")
-    assert (len(bars), beats) == (1, [])
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.exchanges import ccxt
+from quorum.connectors.feeds.bar_feed import Bars
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Newest, Stream
-from quorum.connectors.feeds.trade_feed import Bars, TradeFeed
+from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.venue import Traits, candles_per_page
+from quorum.connectors.feeds.watchdog import InstrumentWatch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.processing.feeding import HostSink
@@ -41,7 +43,7 @@ class Venue:
     """Fake venue that returns past trades and bars the way its traits describe."""
 
     def __init__(self, traits: Traits, key: str = "a-key") -> None:
-        self.traits, self.apiKey = traits, key
+        self.id, self.traits, self.apiKey = "venue", traits, key
         self.trades: list[dict[str, Any]] = []
         self.candles: list[list[Any]] = []
         self.asked: list[dict[str, Any]] = []
@@ -71,6 +73,7 @@ class Collector:
         self.events: list[Event] = []
         self.at_ns = at_ms * NS_PER_MS
         self.sink = HostSink(self.events.append, FeedMeter("trade_feed", STREAMS), lambda: self.at_ns)
+        self.watch = InstrumentWatch(self.sink, KEY, 60)
         self.refused: list[str] = []
         self.sink.refuse = self._refuse  # type: ignore[method-assign]
 
@@ -83,7 +86,7 @@ class Collector:
 
 
 def trade_feed_of(venue: Venue, collector: Collector, last: int | None) -> TradeFeed:
-    trade_feed = TradeFeed(venue, "BTC/USDT", KEY, collector.sink, venue.traits)
+    trade_feed = TradeFeed(venue, "BTC/USDT", KEY, collector.sink, collector.watch, venue.traits)
     if last is not None:
         at = (T0_MS + 1_000 * last) * NS_PER_MS
         trade_feed.resume(Newest(at, f"{KEY}/trade/{last}"), 3_600 * NS_PER_S)
@@ -182,7 +185,7 @@ def test_follows_trade_numbers_that_restart_lower() -> None:
 
 def test_does_not_resume_from_a_trade_id_of_another_format() -> None:
     collector = Collector()
-    trade_feed = TradeFeed(Venue(BY_TIME), "BTC/USDT", KEY, collector.sink, BY_TIME)
+    trade_feed = TradeFeed(Venue(BY_TIME), "BTC/USDT", KEY, collector.sink, collector.watch, BY_TIME)
     trade_feed.resume(Newest(collector.at_ns, "a-trade"), NS_PER_S)
     assert trade_feed._number is None
     assert len(collector.refused) == 1
@@ -214,7 +217,7 @@ def test_lost_duplicate_and_reordered_trades_are_emitted_once_in_order(
 
 
 def bars_of(venue: Venue, collector: Collector, last: int | None = None) -> Bars:
-    bars = Bars(venue, "BTC/USDT", KEY, collector.sink, "1m", NS_PER_MIN)
+    bars = Bars(venue, "BTC/USDT", KEY, collector.sink, collector.watch, "1m")
     if last is not None:
         opened = (T0_MS + last * MIN_MS) * NS_PER_MS
         bars.resume(Newest(opened + NS_PER_MIN, f"{KEY}/bar60/{opened}"), 3_600 * NS_PER_S)
@@ -228,12 +231,12 @@ def minutes(collector: Collector) -> list[float]:
 def test_emits_only_closed_bars_with_their_final_values() -> None:
     collector = Collector()
     bars = bars_of(Venue(UNNUMBERED), collector)
-    asyncio.run(bars.process([candle(0, 100.0)]))
-    asyncio.run(bars.process([candle(0, 101.0)]))
+    bars.process([candle(0, 100.0)])
+    bars.process([candle(0, 101.0)])
     assert collector.events == []
-    asyncio.run(bars.process([candle(1, 102.0)]))
-    asyncio.run(bars.process([candle(1, 103.0), candle(2, 104.0)]))
-    asyncio.run(bars.process([candle(1, 999.0)]))
+    bars.process([candle(1, 102.0)])
+    bars.process([candle(1, 103.0), candle(2, 104.0)])
+    bars.process([candle(1, 999.0)])
     assert minutes(collector) == [0, 1]
     assert [getattr(event, "close", None) for event in collector.events] == [101.0, 103.0]
 
@@ -242,34 +245,25 @@ def test_backfills_missed_bars_in_order() -> None:
     venue, collector = Venue(UNNUMBERED), Collector(T0_MS + 6 * MIN_MS)
     venue.candles = [candle(n, 100.0 + n) for n in range(7)]
     bars = bars_of(venue, collector, last=1)
-    asyncio.run(bars.process([candle(5, 105.0)]))
-    asyncio.run(bars.process([candle(6, 106.0)]))
+    bars.process([candle(5, 105.0)])
+    bars.process([candle(6, 106.0)])
+    assert collector.events == []
+    asyncio.run(bars.repair())
     assert minutes(collector) == [2, 3, 4, 5]
     assert venue.asked[0] == {"since": T0_MS + 2 * MIN_MS}
-
-
-def test_the_last_fetched_bar_is_emitted_two_seconds_after_it_ends() -> None:
-    venue, collector = Venue(UNNUMBERED), Collector(T0_MS + 3 * MIN_MS + 1_999)
-    venue.candles = [candle(n) for n in range(3)]
-    bars = bars_of(venue, collector, last=-1)
-    asyncio.run(bars.repair())
-    assert minutes(collector) == [0, 1]
-    collector.at_ns += NS_PER_MS
-    asyncio.run(bars.repair())
-    assert minutes(collector) == [0, 1, 2]
 
 
 def test_an_unreadable_bar_is_reported() -> None:
     collector = Collector()
     bars = bars_of(Venue(UNNUMBERED), collector)
-    asyncio.run(bars.process([[T0_MS, 100.0, None, 90.0, 100.0, 1.0], candle(1)]))
+    bars.process([[T0_MS, 100.0, None, 90.0, 100.0, 1.0], candle(1)])
     assert collector.events == []
     assert collector.refused == [f"{KEY}: a bar cannot be read: no high"]
 
 
 def test_an_unnumbered_quote_is_emitted_only_if_it_changed() -> None:
     collector = Collector()
-    quotes = Quotes({"BTC/USDT": KEY}, collector.sink, UNNUMBERED)
+    quotes = Quotes({"BTC/USDT": KEY}, collector.sink, {KEY: collector.watch}, UNNUMBERED)
     top = {"symbol": "BTC/USDT", "bid": 99.0, "ask": 101.0, "bidVolume": 1.0, "askVolume": 2.0}
     for ticker in (top, top, top | {"bid": 98.0}, top | {"symbol": "ETH/USDT"}, top | {"ask": None}, top):
         quotes.process(ticker)
@@ -288,22 +282,8 @@ def test_bars_resume_after_a_lull_longer_than_a_page_of_coinbase(quiet: int) -> 
     venue, collector = ccxt.async_support.coinbase(), Collector(T0_MS)
     venue.set_markets([{"id": "A-USD", "symbol": "A/USD", "base": "A", "quote": "USD", "type": "spot", "spot": True}])
     venue.v3PublicGetBrokerageMarketProductsProductIdCandles = answer
-    bars = Bars(venue, "A/USD", KEY, collector.sink, "1m", NS_PER_MIN, candles_per_page(venue, "A/USD"))
+    bars = Bars(venue, "A/USD", KEY, collector.sink, collector.watch, "1m", candles_per_page(venue, "A/USD"))
     bars.resume(Newest(collector.at_ns, ""), 0)
     collector.at_ns += (quiet + 2) * NS_PER_MIN + 30 * NS_PER_S
     asyncio.run(bars.repair())
     assert minutes(collector) == [quiet, quiet + 1]
-
-
-def test_bars_are_fetched_if_their_stream_never_begins() -> None:
-    venue: Any = Venue(UNNUMBERED)
-    collector, venue.candles = Collector(T0_MS), [candle(-1), candle(0), candle(1)]
-
-    async def silence(*_: object) -> None:
-        collector.at_ns += 62 * NS_PER_S
-        raise TimeoutError if collector.at_ns < (T0_MS + 2 * MIN_MS) * NS_PER_MS else EOFError
-
-    venue.watch_ohlcv = silence
-    with pytest.raises(EOFError):
-        asyncio.run(Bars(venue, "A/USD", KEY, collector.sink, "1m", NS_PER_MIN).watch())
-    assert minutes(collector) == [0]

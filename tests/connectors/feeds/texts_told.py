@@ -25,6 +25,7 @@ class RecordingSink:
         self.events: list[Any] = []
         self.skipped: Counter[str] = Counter()
         self.refused: list[tuple[str, str]] = []
+        self.alerts: list[tuple[str, str, str]] = []
         self.heartbeats = 0
 
     def now(self) -> int:
@@ -36,6 +37,9 @@ class RecordingSink:
 
     def heartbeat(self) -> None:
         self.heartbeats += 1
+
+    def alert(self, key: str, severity: str, text: str) -> None:
+        self.alerts.append((key, severity, text))
 
     def skip(self, why: str) -> None:
         self.skipped[why] += 1

@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from heapq import heappop, heappush
+from itertools import chain
 from operator import attrgetter, itemgetter
 from typing import cast
 
@@ -44,7 +45,7 @@ from quorum.schemas.events.execution import (
     ends_order,
 )
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, QuoteTicked
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -322,13 +323,27 @@ class PaperBook:
     def _relevant_rows(self, rows: Sequence[Event]) -> list[Event]:
         """Drop rows that no order needs: for an instrument without orders, the exchange keeps only the last price.
 
-        So the last row of each kind is enough. No order arrives while these rows are processed.
+        It also keeps which kind of row fills orders. A quote resets both, and of consecutive trades the first and the
+        last decide. No order arrives while these rows are processed.
         """
         with_orders, instruments = self.exchange.asked, self._instruments
         relevant = [row for row in rows if row.key in with_orders]
-        others = (row for row in rows if row.key not in with_orders and row.key in instruments)
-        last = {(row.key, type(row), type(row) is QuoteTicked and not row.depth): row for row in others}
-        return sorted([*relevant, *last.values()], key=attrgetter("seq")) if last else relevant
+        quotes: dict[tuple[str, bool], Event] = {}
+        since_quote: dict[str, list[Event]] = {}
+        for row in (row for row in rows if row.key not in with_orders and row.key in instruments):
+            kept = since_quote.setdefault(row.key, [])
+            if type(row) is QuoteTicked:
+                quotes[row.key, bool(row.depth)] = row
+                kept.clear()
+            elif len(kept) > 1 and type(row) is type(kept[-1]) is type(kept[-2]) is TradeTicked:
+                kept[-1] = row
+            else:
+                kept.append(row)
+        return (
+            sorted(chain(relevant, quotes.values(), *since_quote.values()), key=attrgetter("seq"))
+            if since_quote
+            else relevant
+        )
 
     def _emit_due(self, now: int) -> None:
         """Emit all answers due by `now`."""

@@ -1,0 +1,31 @@
+"""The paper account goes on filling orders when the quotes have stopped."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.streams.desk.progress import processed
+from quorum.streams.paper.account import PaperBook
+from tests.replay.venue import Row, bar, book_of, frame_of, order, quote, sent, trade
+
+
+def fill_prices(before: list[Row], request: OrderRequested, after: list[Row]) -> list[float]:
+    book, rows, at = PaperBook("scene", book_of()), frame_of([*before, *after]), before[-1].observed_at
+    for row in range(len(rows)):
+        book.add_entry(row, rows.event(row, "scene", row + 1))
+    book.add_order(0, replace(sent(request, at), book="scene", seq=len(before)), at)
+    book.update_progress(processed("desk", "scene", len(rows), at, orders=1))
+    book.advance()
+    return [float(each.price) for each in book.release(NEVER - 1) if type(each) is OrderFilled]
+
+
+def test_a_stop_fills_in_the_first_bar_without_quotes() -> None:
+    rows = [quote(20, 100, 100), bar(0, "100 100 96 96"), bar(1, "95 95 94 94")]
+    assert fill_prices([quote(10, 100, 100)], order("a", "sell", stop="98"), rows) == [95]
+
+
+def test_trades_before_an_order_count_towards_the_time_without_quotes() -> None:
+    rows = [quote(10, 100, 100), *(trade(at, 100) for at in range(20, 200, 20))]
+    assert fill_prices(rows, order("a", "buy"), [trade(200, 101)]) == [101]

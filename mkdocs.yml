@@ -72,6 +72,7 @@ nav:
           - runbook/lost-topic.md
           - runbook/no-venue.md
           - runbook/broken-invariant.md
+          - runbook/changed-shares.md
           - runbook/loss.md
           - runbook/open-breaker.md
           - runbook/waiting-trade.md

@@ -3,7 +3,7 @@
     a request  is noted                                                       log.py
     an answer  becomes events                                                 reports.py, trades.py, reconcile.py,
                                                                               markets.py
-    a tick     compares what should be at the venue with what is,             protection.py, entries.py
+    a tick     compares what should be at the venue with what is,             protection.py, entries.py, share_count.py
                and gives the one most urgent command
 
 No sequence of steps is stored, so there is none to resume after a crash. The caller makes the events durable before it
@@ -19,7 +19,19 @@ from decimal import localcontext
 from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, plain
-from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades, unlogged
+from quorum.agents.executor import (
+    actions,
+    entries,
+    inventory,
+    log,
+    markets,
+    protection,
+    reconcile,
+    reports,
+    share_count,
+    trades,
+    unlogged,
+)
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -117,8 +129,9 @@ def _on_tick(state: State) -> list[m.Command]:
     if not state.started_at:
         state.started_at = state.markets_read_at = state.now
     log.turn_day(state, state.now)
+    state.reconcile_at = min(state.reconcile_at, inventory.due_at(state))
     if not state.round and state.now >= state.reconcile_at:
-        state.round = reconcile.reads(state)
+        state.round, state.round_at = reconcile.reads(state), state.now
     tasks = [Task(Rank.POLL, read, state.reconcile_at) for read in state.round[:1]]
     tasks.append(markets.task(state))
     for order in list(state.strays.values()):
@@ -155,6 +168,7 @@ def _command(state: State, task: Task) -> m.Command:
 def _duties(state: State, inst: InstrumentState) -> Iterable[Task]:
     if inst.is_listed and unlogged.is_catching_up(state, inst):
         return ()
+    share_count.review(state, inst)
     if state.cut_off_at:
         return unlogged.tasks(state, inst)
     _settle(state, inst)
@@ -174,7 +188,10 @@ def _settle(state: State, inst: InstrumentState) -> None:
     for order in list(inst.orders.values()):
         if _is_over(state, order) and not inst.placed(order):
             log.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
-    protection.settle(state, inst)
+    if share_count.must_wait(state, inst):
+        share_count.settle(state, inst)
+    else:
+        protection.settle(state, inst)
     entries.settle(state, inst)
 
 
@@ -190,6 +207,8 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
         return actions.tasks(inst)
     if inst.releases:
         return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
+    if share_count.must_wait(state, inst):
+        return share_count.tasks(state, inst)
     tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
@@ -375,6 +394,7 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.ReadHoldings():
             for key, inst in state.instruments.items():
                 inst.held, inst.held_turn = result.positions.get(key, ZERO), state.turn
+                share_count.on_holdings(state, inst)
         case m.ReadQuote(instrument):
             inst = state.instruments[instrument]
             inst.quote, inst.quoted_at, inst.last_price = result, state.now, result.bid

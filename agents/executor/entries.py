@@ -20,6 +20,7 @@ from quorum.agents.executor.state import (
     MAX_FAILURES,
     POLL_NS,
     RECONCILE_NS,
+    UNLIMITED,
     WATCH_NS,
     Backoff,
     InstrumentState,
@@ -36,7 +37,6 @@ MARGIN = Decimal("1.002")
 MAX_SHORTFALL = Decimal("0.02")
 """Share of a spot account that spreads and fees may have taken beyond what the book expects."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
-_UNLIMITED = Decimal("Infinity")
 UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
 BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
@@ -130,7 +130,7 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
     unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier
     held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
     cash = _spendable(state, inst, order.left, unit)
-    room = min(cash / unit, _UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
+    room = min(cash / unit, UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
     quantity = floor_to_step(room, inst.market.lot_size) if room < order.left else order.left
     if request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
         if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
@@ -152,14 +152,14 @@ def _spendable(state: State, inst: InstrumentState, quantity: Decimal, unit: Dec
     and its refusal raises an alert.
     """
     if inst.market.kind != "spot" or state.balance is None:
-        return _UNLIMITED
+        return UNLIMITED
     size = state.balance + total(each.cost for each in state.instruments.values())
     buys = (p for each in state.instruments.values() for p in each.live.values() if p.order.role == "entry")
     locked = total(each.left * (each.placement.limit_price or ZERO) for each in buys)
     cash = (state.balance - size * BALANCE_TOLERANCE) / (1 + (inst.market.taker_bps or ZERO) / 10_000) - locked
     lots = floor_to_step(cash / unit, inst.market.lot_size)
     is_usable = inst.position or (lots > ZERO and not _is_too_small(inst, lots, unit))
-    return cash if is_usable and quantity * unit - cash <= size * MAX_SHORTFALL else _UNLIMITED
+    return cash if is_usable and quantity * unit - cash <= size * MAX_SHORTFALL else UNLIMITED
 
 
 def _is_too_small(inst: InstrumentState, quantity: Decimal, unit: Decimal) -> bool:
@@ -201,6 +201,7 @@ def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
     return (
         not (inst.is_steady and inst.is_reachable)
         or bool(inst.forgotten)
+        or (inst.has_shares and bool(inst.unexplained))  # beside a position, the change would halt the instrument
         or (inst.market.is_one_sided and any(placed.order.is_limit_exit for placed in inst.live.values()))
         or any(
             other.is_market_exit

@@ -16,7 +16,17 @@ from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import SEND_WITHIN_NS, Difference, InstrumentState, Lot, Order, Placed, State
+from quorum.agents.executor.state import (
+    RECONCILE_NS,
+    SEND_WITHIN_NS,
+    UNLIMITED,
+    Difference,
+    InstrumentState,
+    Lot,
+    Order,
+    Placed,
+    State,
+)
 from quorum.agents.executor.tasks import Draft
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
@@ -171,6 +181,7 @@ def _take_order(state: State, inst: InstrumentState | None, request: OrderReques
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
         inst.orders[request.id] = order
+        inst.count_again()
         order.cancel_reason = inst.early_cancels.pop(request.id, "")
         if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
             inst.doubt()
@@ -239,6 +250,7 @@ def _agree(state: State, inst: InstrumentState, event: AccountReconciled) -> Non
     at = event.occurred_at
     inst.opened_at, inst.agreed_at, inst.may_lack_trades = inst.opened_at or at, at, False
     inst.trades_until, inst.funding_until = max(inst.trades_until, at), max(inst.funding_until, at)
+    inst.leeway = ZERO if inst.position else UNLIMITED
     if event.balance is not None:
         state.balance = event.balance - margined_cost(state)
     if event.other_holding is not None:
@@ -334,7 +346,7 @@ def _count_outcome(inst: InstrumentState, placed: Placed, event: PlacementChange
 def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
-    inst.booked[event.id], inst.last_price = event.occurred_at, event.price
+    inst.booked[event.id], inst.last_price, inst.leeway = event.occurred_at, event.price, ZERO
     others = (placed for placed in inst.live.values() if placed.placement.id != event.cause)
     if not (inst.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
         inst.trades_until = max(inst.trades_until, event.occurred_at)
@@ -347,6 +359,8 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
         order.is_triggered |= order.role in PROTECTIVE
         if order.role == "entry":
             inst.lots.setdefault(event.order, Lot(event.price))
+            if state.now and state.now < event.occurred_at + RECONCILE_NS and inst.count == "due":
+                inst.count = "agrees"  # holdings may lag behind a fresh fill, and its stop must not wait for them
     elif event.cause:
         inst.has_lost_orders = True
     _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
@@ -361,7 +375,7 @@ def _adjust(state: State, inst: InstrumentState, event: PositionAdjusted) -> Non
         inst.write_offs += 1
         inst.other -= event.quantity
     if inst.releases.pop(event.order, None):  # whatever these placements still do is the owner's
-        inst.live, inst.past, inst.shortfall = {}, {}, ZERO
+        inst.live, inst.past, inst.shortfall, inst.leeway = {}, {}, ZERO, UNLIMITED
     order = inst.orders.get(event.order)
     _trade(state, inst, event.quantity, event.price, order.lot if order else event.order)
 
@@ -375,6 +389,7 @@ def _follow(inst: InstrumentState, cause: str) -> None:
     book_action(position, action)
     inst.position, inst.cost, inst.last_price = position.quantity, position.cost, action.price
     inst.live, inst.shortfall = {}, ZERO
+    inst.leeway, inst.count = action.lot_size if inst.position else UNLIMITED, "due"
     left = abs(inst.position)
     for lot in inst.lots.values():
         lot.first_price, lot.quantity = (

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import plain, total
+from quorum.agents.common.money import FINEST_TICK, plain, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
@@ -33,7 +33,7 @@ def delisted(instrument: Instrument) -> Market:
         base="",
         quote="",
         lot_size=instrument.lot_size,
-        tick_size=instrument.tick_size,
+        tick_size=instrument.tick_size or FINEST_TICK,
         multiplier=instrument.multiplier,
         status="delisted",
     )
@@ -82,7 +82,10 @@ def trouble(state: State, inst: InstrumentState) -> Iterator[Difference]:
     key, status = inst.market.instrument, inst.market.status
     if status != "trading":
         advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF}"
-        yield Difference("market", key, f"the venue has {status} it", advice, halts=False)
+        text = f"the venue has {status} it"
+        if inst.has_shares and inst.position and not inst.is_listed:
+            text += f" or renamed it: the book holds {plain(inst.position)}, the venue {plain(inst.held)} by this name"
+        yield Difference("market", key, text, advice, halts=False)
     elif _is_silent(state, inst):
         advice = f"Check its position and its stop at the venue; the executor's log has the error. {WRITE_OFF}"
         yield Difference("market", key, "the venue does not answer questions about it", advice, halts=False)

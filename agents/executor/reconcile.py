@@ -4,6 +4,7 @@ These reads are not one snapshot, so a trade between two of them looks like a di
 rounds in a row have found it with the same figures. It is reported, and never corrected by a made-up fill.
 
 The account may hold more than the book. The rest is its owner's, who may change it while the book's part is covered.
+Shares are the exception, since a split looks like a deposit: see `share_count.py`.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, total
+from quorum.agents.executor import inventory, share_count
 from quorum.agents.executor.log import margined_cost, report, signal, write
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
@@ -27,6 +29,7 @@ from quorum.agents.executor.state import (
     OVERLAP_NS,
     POLL_NS,
     RECONCILE_NS,
+    UNLIMITED,
     WATCH_NS,
     Difference,
     InstrumentState,
@@ -96,7 +99,7 @@ def _compare(state: State, holdings: Holdings) -> None:
             works = inst.is_reachable and inst.market.status == "trading"  # if not, stuck orders are no surprise
             found += [replace(each, halts=works or each.kind == "trades") for each in _stuck(state, inst)]
             found += [*_forgotten(inst), *_position(state, inst, holdings.locked.get(key, ZERO))]
-            found += _altered(state, inst) if inst.is_reachable and not inst.actions else ()
+            found += _altered(state, inst) if inst.is_reachable and not inst.actions and inst.count != "differs" else ()
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
@@ -110,8 +113,10 @@ def _compare(state: State, holdings: Holdings) -> None:
     for inst in () if is_halted else state.instruments.values():
         _agree(state, inst, None if drift else balance)
     is_in_doubt = 1 in state.differences.values()
-    is_in_doubt |= any(inst.unexplained or inst.shortfall for inst in state.instruments.values())
-    state.reconciled_at = state.now
+    is_in_doubt |= any(
+        inst.unexplained or inst.shortfall or inst.count == "differs" for inst in state.instruments.values()
+    )
+    state.reconciled_at, state.inventory = state.now, inventory.take(state)
     state.reconcile_at = state.now + (POLL_NS if is_in_doubt or state.skipped else RECONCILE_NS)
     derivatives = (inst for inst in state.instruments.values() if inst.market.kind != "spot" and inst.is_reachable)
     if any(not (inst.is_confirmed or inst.may_close) for inst in derivatives):
@@ -122,7 +127,8 @@ def _agree(state: State, inst: InstrumentState, balance: Decimal | None) -> None
     """Record an agreement every day, and whenever it settles something that a restart must know."""
     key, is_new_balance = inst.market.instrument, state.balance is None and balance is not None
     is_due = state.now - inst.agreed_at >= NS_PER_DAY or is_new_balance or _has_lost_placement(inst)
-    if is_due and _is_comparable(inst) and not inst.unexplained:
+    is_due |= inst.has_shares and inst.leeway != (ZERO if inst.position else UNLIMITED)
+    if is_due and _is_comparable(inst) and not inst.unexplained and inst.count != "differs":
         name, other = derived_id(key, f"{state.book}/reconciled", state.now), plain(inst.held - inst.position)
         write(state, AccountReconciled, name, key, inst.trades_until, balance=balance, other_holding=other)
 
@@ -167,6 +173,9 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
     inst.is_counted = is_whole and all(placed.is_steady for placed in inst.live.values())
     if not _is_comparable(inst):  # no news either way, so what has been reported stands
         yield from (each for each in state.lasting if (each.kind, each.instrument) == ("position", key))
+    elif share_count.differs(inst):
+        inst.count = "differs"
+        yield share_count.difference(inst)
     elif not is_whole:
         advice = (
             "Look in the venue's history for a transfer or a trade, and undo it."

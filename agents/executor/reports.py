@@ -102,6 +102,7 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
     An order that only a lost part of the log explains may have traded once it is gone.
     """
     inst.orders_at, inst.listed_turn, forgotten = state.now + POLL_NS, state.turn, []
+    _note_listing(inst, listing)
     unknown: list[OrderReport] = []
     for placed in inst.live.values():
         if _should_be_listed(state, inst, placed):
@@ -130,6 +131,12 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
             _miss(state, inst, placed)
 
 
+def _note_listing(inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
+    if any(order not in listing for order in inst.listing if order.trigger_price):
+        inst.count_again()  # brokers adjust, replace or cancel stops at a split
+    inst.listing = list(listing)
+
+
 def _note_foreign(inst: InstrumentState, unknown: list[OrderReport]) -> None:
     """Keep the owner's orders. An attached stop is known only by its terms until its entry's fill is booked."""
     stops = (p.placement.attached for p in (*inst.live.values(), *inst.past.values()) if p.placement.stop_id)
@@ -149,6 +156,7 @@ def _should_be_listed(state: State, inst: InstrumentState, placed: Placed) -> bo
 def _recount(state: State, inst: InstrumentState) -> None:
     """Have trades and holdings read before anything is closed."""
     inst.doubt()
+    inst.count_again()
     inst.is_confirmed, state.reconcile_at = False, min(state.reconcile_at, state.now)
 
 
@@ -181,6 +189,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         return
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
+        inst.count_again()
         inst.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
         has_price_left = placed.order.is_limit_exit and placed.is_immediate
         may_be_flat = placed.order.role == "stop" and inst.lost_closers

@@ -7,6 +7,7 @@ timers and what the venue last said. A restart loses these, and their defaults m
 from __future__ import annotations
 
 from decimal import Decimal
+from typing import Literal
 
 from msgspec import Struct, field
 
@@ -41,6 +42,7 @@ MAX_LOST = 2
 MAX_UNPLACED = 5
 URGENT_TRIES = 60
 """Number of failures in a row for which a missing stop waits at most a second. Venues ban clients that never relent."""
+UNLIMITED = Decimal("Infinity")
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
 _SENDER_AT, _NUMBER_AT, _SEAL_AT = 10, 18, 24
 """An unlogged stop's id names the stop order and the sender, which together are its series, and then its number."""
@@ -296,6 +298,9 @@ class InstrumentState(Struct):
     the earlier ones are booked."""
     has_lost_orders: bool = False
     """Whether an order that the log lacks has been accepted or has filled since the position was last flat."""
+    leeway: Decimal = UNLIMITED
+    """Largest change of shares without a trade that counts as the owner's: none if the book has held some since it
+    last agreed with the venue, and a lot just after a split, since brokers differ in what they do with fractions."""
 
     calendar: Calendar | None = None
     """Outside its sessions no quote triggers an order, except a stop that cannot rest. The worker sets it."""
@@ -335,6 +340,9 @@ class InstrumentState(Struct):
     """The account's holding, and the `State.turn` in which it was read."""
     is_counted: bool = False
     """Whether holdings have shown, since the last doubt, that the account still has the whole position."""
+    count: Literal["due", "agrees", "differs"] = "due"
+    counted_at: int = 0
+    """Result and time of the latest count of shares; see `share_count.py`."""
     unexplained: Decimal = ZERO
     """Change of the holding that the last reconciliation found no trade for."""
     quote: Quote | None = None
@@ -345,6 +353,8 @@ class InstrumentState(Struct):
     """Part of the position that the venue has twice reported not to hold."""
     is_confirmed: bool = False
     """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
+    listing: list[OrderReport] = []
+    """The latest list of open orders."""
     forgotten: list[OrderReport] | None = None
     """Open orders that an executor has placed and the log lacks. None until the orders are listed."""
     foreign: list[OrderReport] = []
@@ -371,6 +381,11 @@ class InstrumentState(Struct):
         """Have the trades read before anything relies on the position."""
         self.is_stale, self.is_counted, self.trades_at = True, False, 0
 
+    def count_again(self) -> None:
+        """Have the shares counted before anything acts on the position."""
+        if self.count == "agrees":
+            self.count = "due"
+
     def seek(self) -> None:
         """Have unlogged stops looked up, in each stop order's first series and in every other that has been seen."""
         for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_unlogged_stops):
@@ -393,6 +408,7 @@ class InstrumentState(Struct):
         """Have a stop or target close at market, whatever has failed so far."""
         order.is_triggered, order.failures, order.retry_at = True, 0, 0
         self.doubt()
+        self.count_again()
 
     def watch(self, order: Order, level: Decimal, now: int) -> bool:
         """Return whether a fresh quote has reached an order's level, and keep its `passed_at` up to date."""
@@ -408,6 +424,7 @@ class InstrumentState(Struct):
         elif not order.passed_at:
             order.passed_at = self.quoted_at
             self.doubt()
+            self.count_again()
         return bool(order.passed_at)
 
     def closable(self, side: Side) -> Decimal:
@@ -440,6 +457,11 @@ class InstrumentState(Struct):
     def lost_closers(self) -> list[Order]:
         """The orders that were sent to close at once, and that the venue does not show."""
         return [placed.order for placed in self.live.values() if placed.is_lost_close]
+
+    @property
+    def has_shares(self) -> bool:
+        """Whether a corporate action could change the holding. Coins, perpetuals and futures have none."""
+        return self.market.kind == "margin"
 
     @property
     def is_listed(self) -> bool:
@@ -498,6 +520,16 @@ class Difference(Struct, frozen=True):
     text: str
     advice: str
     halts: bool = True
+
+
+class Inventory(Struct, frozen=True):
+    """The holdings and open orders that the venue has shown in the book's instruments, in words."""
+
+    at: int = 0
+    """When the first of its reads was due."""
+    books: tuple[str, ...] = ()
+    """What is or may be the book's."""
+    others: tuple[str, ...] = ()
 
 
 class Backoff(Struct):
@@ -559,7 +591,9 @@ class State(Struct):
     markets_read_at: int = 0
     """When a refusal or a failure calls for the trading filters, and when they were last read."""
     round: list[Command] = []
-    """Reads that the current reconciliation still needs."""
+    round_at: int = 0
+    """Reads that the current reconciliation still needs, and when it began."""
+    inventory: Inventory = Inventory()
     failed_reads: int = 0
     skipped: set[str] = set()
     """Failures of the round's next read, and the instruments that the round has given up on."""

@@ -89,7 +89,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     is_overdue = not inst.takes_unlogged_stops and state.now >= state.cut_off_at + POLL_NS
     if inst.is_listed and (is_overdue or state.is_stopping):
         yield from (Task(Rank.CANCEL, placed) for placed in entries.exposed(inst))
-    if _may_place(inst) and not inst.unsought():
+    if _may_place(inst) and not inst.unsought() and inst.count != "differs":
         yield from _stops(state, inst)
 
 

@@ -58,7 +58,8 @@ def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
 def kill(book: BookName, reason: Reason = "", operator: Operator = "", yes: Yes = False, wait_s: Wait = 30.0) -> None:
     """Cancel all orders and close all positions at the market.
 
-    The book opens nothing until `resume`. Exit codes: those of `pause`, and 6 if orders or positions are still open.
+    The book opens nothing until `resume`. Whatever the venue still has in the book's instruments is named. Exit codes:
+    those of `pause`, and 6 if an order or a holding is left that may be the book's.
 
     Example: quorum control kill my --yes --reason "wrong prices"
     """

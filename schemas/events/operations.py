@@ -77,6 +77,12 @@ class ExecutorReported(Event, frozen=True, kw_only=True):
     """Whether the problem is a difference between book and venue, which `DifferenceFound` reports too."""
     only_bans_entries: bool = False
     """Whether book and venue agree, and only the settings rule out entries."""
+    counted_at: TimeOrZero = 0
+    """When it last began to read the venue's holdings and open orders in the book's instruments; 0 if it has not."""
+    left: Note = ""
+    """Those of them that are or may be the book's."""
+    others: Note = ""
+    """Those of them that are the account owner's."""
 
 
 class RecordRefused(Event, frozen=True, kw_only=True):

@@ -13,12 +13,14 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import partial
 from logging import getLogger
+from textwrap import shorten
 from typing import Any, Protocol
 
 from msgspec.structs import replace
 
 from quorum.agents.common.authority import MAX_AGE_NS, Authority
 from quorum.agents.common.calendar import calendars
+from quorum.agents.executor import share_count
 from quorum.agents.executor.core import unsafe_to_leave
 from quorum.agents.executor.entries import exposed
 from quorum.agents.executor.messages import Halt, Kill, Pause
@@ -158,6 +160,8 @@ class Executing(Part):
         """Tells this process's reports from those of others."""
         self._problem = "starting"
         self._reported_at: float | None = None
+        self._counted_at = 0
+        """Time of the inventory that it has last reported."""
         self._silent_s = 0
         self._vetted: dict[str, tuple[Market, str, int]] = {}
         """By instrument: the rules that were last checked, what ruled out entries, and when."""
@@ -239,7 +243,8 @@ class Executing(Part):
                 for halt in halts.poll(self._running_book(), self._clock()):
                     driver.submit(halt)
                 problem = _problem_of(driver) or driver.state.entry_ban
-                if self._report_age_s() >= REPORT_S or problem != self._problem:
+                has_news = problem != self._problem or driver.state.inventory.at != self._counted_at
+                if self._report_age_s() >= REPORT_S or has_news:
                     self._report(fenced, problem, driver)
                     RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
@@ -285,6 +290,10 @@ class Executing(Part):
         book, now = self._book.name, self._clock()
         text = printable(problem)[:MAX_NOTE_CHARS]
         fields: dict[str, object] = {"venue": self._name, "cause": self._id, "problem": text}
+        if driver:
+            seen = driver.state.inventory
+            fields |= {"counted_at": seen.at, "left": _listed(seen.books), "others": _listed(seen.others)}
+            self._counted_at = seen.at
         if driver and problem:
             fields |= {
                 "has_difference": problem == _difference_of(driver),
@@ -310,6 +319,10 @@ class Executing(Part):
         return ""
 
 
+def _listed(items: Sequence[str]) -> str:
+    return shorten(printable(", ".join(items)), MAX_NOTE_CHARS, placeholder=" and more")
+
+
 def _problem_of(driver: Driver) -> str:
     """Return why the driver cannot trade normally, or an empty string."""
     state = driver.state
@@ -320,7 +333,7 @@ def _problem_of(driver: Driver) -> str:
     if not state.reconciled_at:
         return "comparing the book with the venue"
     for key, inst in state.instruments.items():
-        if inst.orders and inst.blocker:
+        if inst.orders and inst.blocker and inst.count != "differs":  # or it may be the stop, under a new id
             return f"{key}: {blocked_by(inst.blocker)}; cancel it at the venue, and the executor carries on"
     return _difference_of(driver) or first
 
@@ -328,6 +341,9 @@ def _problem_of(driver: Driver) -> str:
 def _difference_of(driver: Driver) -> str:
     """Return a lasting difference between book and venue, or an empty string."""
     state = driver.state
+    for key, inst in state.instruments.items():
+        if changed := share_count.reported(state, inst):
+            return f"{key}: {changed.text}; see docs/runbook/changed-shares.md"
     found = (each for each in state.differences if each.halts)
     lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
     return next((f"{each.instrument}: {each.text}; run `quorum venue check --reconcile`" for each in lasting), "")

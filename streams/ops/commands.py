@@ -72,7 +72,7 @@ def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Outc
             view = watcher.overview.books.get(event.key) or BookView(book=event.key)
             outcome = Outcome(seq=seq, taken_seq=view.seq or 0, stopped=view.stopped)
             if outcome.is_processed and isinstance(event, KillSwitchPulled):
-                outcome = msgspec.structs.replace(outcome, left=_remaining(event_log, view))
+                outcome = _after_kill(event_log, view, event, outcome)
             elif outcome.is_processed and isinstance(event, WriteOffRequested):
                 held = () if _desk_refusal(event_log, event, seq) else _held(event_log, view, event.instrument)
                 outcome = msgspec.structs.replace(outcome, left=held)
@@ -144,6 +144,22 @@ def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     if rest := orders - len(named):
         named.append(f"{rest} {'more' if named else 'working'} order{'s' if rest > 1 else ''}")
     return (*held, *named)
+
+
+def _after_kill(event_log: EventLog, view: BookView, kill: KillSwitchPulled, outcome: Outcome) -> Outcome:
+    """Add what a kill has left in the book and at its venues. Only a look at a venue since then rules anything out."""
+    alerts = _answers(event_log, AlertRaised, kill, outcome.seq)  # a repeat of the command has a later time
+    killed_at, in_book = min(each.occurred_at for each in (kill, *alerts)), _remaining(event_log, view)
+    left, others = list(in_book), []
+    for report in filter(None, map(view.executors.get, view.reporting)):
+        is_fresh = report.counted_at >= killed_at
+        if report.left:
+            left.append(f"{report.venue} {'shows' if is_fresh else 'last showed'} {report.left}")
+        elif not (is_fresh or in_book):
+            left.append(f"possibly something at {report.venue}, which has not been read since the kill")
+        if report.others:
+            others.append(report.others)
+    return msgspec.structs.replace(outcome, left=tuple(left), others=tuple(others))
 
 
 def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[str, ...]:

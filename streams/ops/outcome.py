@@ -38,6 +38,8 @@ class Outcome(msgspec.Struct, frozen=True):
     """Why the desk processes no entries; empty if it does."""
     left: tuple[str, ...] = ()
     """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
+    others: tuple[str, ...] = ()
+    """Holdings and orders in the book's instruments that a kill leaves at the venue, because they are the owner's."""
     decided: str = ""
     """What risk has approved of a trade, or that it awaits confirmation or needs no order."""
     obstacles: tuple[str, ...] = ()
@@ -97,7 +99,7 @@ class Outcome(msgspec.Struct, frozen=True):
                 advice = still_open or ": nothing has changed yet; if it is urgent, act at the venue"
                 return f"{entry}, but its desk {why}{advice}"
             case "closing":
-                found = "; ".join((", ".join(self.left), *self.obstacles))
+                found = "; ".join((", ".join(self.left), *self._owners, *self.obstacles))
                 return (
                     f"{entry} and was processed, but still open {after}: {found}; watch `quorum status`; "
                     "if that does not change, close what remains at the venue, or see `quorum control write-off --help`"
@@ -105,9 +107,14 @@ class Outcome(msgspec.Struct, frozen=True):
             case "done":
                 return f"{entry}, and {self._effect(event)}"
 
+    @property
+    def _owners(self) -> list[str]:
+        return [f"still at the venue, and not counted as the book's: {each}" for each in self.others]
+
     def _effect(self, event: Command) -> str:
         if isinstance(event, KillSwitchPulled):
-            return "all orders and positions are closed"
+            closed = "the book has no order or position left" if self.others else "all orders and positions are closed"
+            return "; ".join((closed, *self._owners))
         if isinstance(event, WriteOffRequested):
             return f"the book holds no {event.instrument}"
         if isinstance(event, RulesProposed):

@@ -93,7 +93,7 @@ def test_a_split_is_no_edit() -> None:
     case = Case("margin").long()
     assert case.engine.amend(case.engine.orders[2], D(4), D(45))
     case.run(90)
-    assert (case.differences(), len(case.engine.orders)) == ([], 2)
+    assert (case.differences(), case.stops(), len(case.engine.orders)) == (["position"], [(4, 45)], 2)
 
 
 def test_a_stop_that_cannot_return_is_not_counted_as_a_refused_close() -> None:

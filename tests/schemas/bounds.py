@@ -137,6 +137,7 @@ NUMBERS = {
         TradeApproved.closes_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
+        ExecutorReported.counted_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
@@ -211,6 +212,7 @@ MULTILINE = {
         LessonApproved.reason LessonDismissed.reason RulesChanged.reason RulesProposed.reason NoticeQueued.text
         PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
+        ExecutorReported.left ExecutorReported.others
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
@@ -238,6 +240,7 @@ MAY_BE_EMPTY = """
     VerdictGiven.session VerdictFailed.session ModelCallStarted.session ModelCallStarted.sent ToolCalled.tool
     ToolCalled.arguments ToolCalled.result
     ModelCallEnded.model_version PositionAdjusted.order ExecutorReported.problem
+    ExecutorReported.left ExecutorReported.others
     VerdictGiven.reasoning VerdictGiven.risk_note VerdictGiven.prompt_sha256 VerdictGiven.reply_sha256
     VerdictFailed.detail VerdictFailed.prompt_sha256 OrderAccepted.venue_order OrderRejected.reason
     OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason TradeDeclined.reason

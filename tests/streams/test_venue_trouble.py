@@ -37,7 +37,8 @@ def log_with(monkeypatch: pytest.MonkeyPatch, problem: str, answer: type[OrderAn
     monkeypatch.setattr(commands, "time", Mock(time_ns=lambda: at(5), monotonic=lambda: 0))
     overview, event_log = Overview(), MagicMock()
     settings = event(BookChanged, 1, settings='{"accounts": {"x": {}}}')
-    for each in (settings, processed(5), ORDER, event(ExecutorReported, 5, venue="x", problem=problem)):
+    report = event(ExecutorReported, 5, venue="x", problem=problem, counted_at=full(KillSwitchPulled).occurred_at)
+    for each in (settings, processed(5), ORDER, report):
         overview.apply(each)
     watcher = Mock(overview=overview, follow=lambda _: overview.apply(event(answer, 6, order=ORDER.id)))
     event_log.watcher().__enter__.return_value = watcher
@@ -80,6 +81,21 @@ def test_a_ban_on_entries_holds_up_no_kill(now: int, status: str, monkeypatch: p
     view.projection.orders.clear()
     view.executors["x"] = replace(view.executors["x"], only_bans_entries=True)
     assert commands.wait_for_effect(event_log, kill, 5, 0).status == status
+
+
+@pytest.mark.parametrize(
+    ("left", "others", "age_ns", "status"),
+    [("30 AAA@x", "", 0, "closing"), ("", "7 AAA@x", 0, "done"), ("", "7 AAA@x", 1, "closing")],
+)
+def test_a_kill_names_what_the_venue_has_shown_since(
+    left: str, others: str, age_ns: int, status: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kill, event_log = replace(full(KillSwitchPulled), key="b"), log_with(monkeypatch, "")
+    view = event_log.watcher().__enter__().overview.books["b"]
+    view.projection.orders.clear()
+    view.executors["x"] = replace(view.executors["x"], left=left, others=others, counted_at=kill.occurred_at - age_ns)
+    outcome = commands.wait_for_effect(event_log, kill, 5, 0)
+    assert (outcome.status, left + others in outcome.sentence(kill, 0)) == (status, True)
 
 
 def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,41 @@
+"""Lists what the venue holds in the book's instruments, so that a kill is confirmed by the venue and not by the log."""
+
+from __future__ import annotations
+
+from quorum.agents.common.money import plain
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.executor.state import POLL_NS, RECONCILE_NS, WATCH_NS, Inventory, State
+from quorum.schemas.venue import OrderReport
+
+
+def terms_of(order: OrderReport) -> str:
+    """Return an open order in words, such as `sell 40 at 22.5`."""
+    trigger = f" at {plain(order.trigger_price):f}" if order.trigger_price else ""
+    return f"{order.side} {plain(order.quantity - order.filled):f}{trigger}"
+
+
+def take(state: State) -> Inventory:
+    """Return what the reconciliation that has just ended has seen. If in doubt, it may be the book's."""
+    books: list[str] = []
+    others: list[str] = []
+    in_doubt = {each.instrument for each in state.differences if each.kind == "position"}
+    for key, inst in state.instruments.items():
+        is_in_doubt = key in in_doubt or inst.count == "differs"
+        if inst.held:
+            (books if is_in_doubt or inst.position else others).append(f"{plain(inst.held):f} {key}")
+        for order in inst.listing if inst.is_listed else ():
+            text = f"order {order.venue_order} in {key} to {terms_of(order)}"
+            (books if is_in_doubt or order not in inst.foreign else others).append(text)
+    return Inventory(state.round_at, tuple(books), tuple(others))
+
+
+def due_at(state: State) -> int:
+    """Return when a recent kill calls for a reconciliation. Closing goes first, since both share a rate limit.
+
+    A clean one is repeated too: it counts only if it began after the kill by the operator's clock, which may be ahead.
+    """
+    is_closing = (inst.position or inst.live for inst in state.instruments.values())
+    if state.now > state.killed_at + RECONCILE_NS or any(is_closing):
+        return NEVER
+    is_confirmed = state.inventory.at >= state.killed_at and not state.inventory.books
+    return state.reconciled_at + (POLL_NS if is_confirmed else WATCH_NS)

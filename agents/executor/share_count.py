@@ -1,0 +1,126 @@
+"""Halts an instrument whose shares have changed without a trade, as at a split that the book was not told of.
+
+The book's quantities and levels may then be in old shares, and the venue's prices in new ones. So shares are counted
+before anything acts on a position. While the count differs, nothing is placed and the stop stays as the broker has it.
+The halt ends when the count agrees again: the split is booked, the position written off, or the change undone.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.common.money import ZERO, plain
+from quorum.agents.executor.inventory import terms_of
+from quorum.agents.executor.log import end
+from quorum.agents.executor.messages import ReadHoldings, ReadTrades
+from quorum.agents.executor.state import MAX_FAILURES, Backoff, Difference, InstrumentState, State, covered
+from quorum.agents.executor.tasks import Rank, Task
+from quorum.schemas.events.execution import OrderRejected
+
+HALTED = "the instrument is halted, because its shares have changed without a trade"
+SAME_VALUE = Decimal("0.02")
+"""Share of a stop's value by which rounding may change it at a split."""
+WAY_OUT = (
+    "The executor sends no order in it, not even for a kill. Check its stop at the venue now. After a split or a stock"
+    " dividend, add that to the book's list of actions. Otherwise run `quorum control write-off`, and then close the"
+    " shares at the venue. See docs/runbook/changed-shares.md."
+)
+
+
+def differs(inst: InstrumentState) -> bool:
+    """Return whether the venue shows a change that a corporate action on the book's shares could explain."""
+    if not inst.has_shares or inst.leeway.is_infinite() or not (inst.position or inst.held):
+        return False
+    lacks_some = covered(inst.position, inst.held) < abs(inst.position)
+    return lacks_some or abs(inst.held - inst.other - inst.position) > inst.leeway or _has_split_stop(inst)
+
+
+def _has_split_stop(inst: InstrumentState) -> bool:
+    """Return whether a stop has a new quantity and trigger, but its old value. The new shares may come later."""
+    sent = {number: each.placement for each in inst.live.values() if each.is_steady for number in each.venue_orders}
+    for shown in inst.listing:
+        if (stop := sent.get(shown.venue_order)) and stop.trigger_price and shown.trigger_price:
+            shares, price = shown.quantity / stop.quantity, shown.trigger_price / stop.trigger_price
+            if abs(shares * price - 1) < SAME_VALUE < min(abs(shares - 1), abs(price - 1)):
+                return True
+    return False
+
+
+def on_holdings(state: State, inst: InstrumentState) -> None:
+    """Take a count. If it differs, and none of the book's orders can be the reason, a reconciliation decides."""
+    inst.counted_at = state.now
+    may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in inst.live.values())
+    if inst.count == "due" and differs(inst) and not may_have_traded:
+        inst.count, state.reconcile_at = "differs", min(state.reconcile_at, state.now)
+    elif inst.count == "due" or not differs(inst):
+        inst.count = "agrees"
+
+
+def review(state: State, inst: InstrumentState) -> None:
+    """End a halt that trades have explained since, and ask for a count if an order has waited for the open."""
+    if inst.count == "differs" and not differs(inst):
+        inst.count = "agrees"
+    if any(inst.counted_at < order.request.place_from <= state.now for order in inst.orders.values()):
+        inst.count_again()
+
+
+def must_wait(state: State, inst: InstrumentState) -> bool:
+    """Return whether to leave the position alone. A suspicion that cannot be checked holds up no stop or exit."""
+    if not (inst.has_shares and inst.is_listed):
+        return False
+    if inst.count == "differs":
+        is_certain = reported(state, inst) is not None or _has_split_stop(inst)
+        return is_certain or not _keeps_failing(state, ReadTrades, inst.market.instrument)
+    return inst.count == "due" and bool(inst.position) and not _keeps_failing(state, ReadHoldings, "")
+
+
+def _keeps_failing(state: State, read: type, instrument: str) -> bool:
+    return state.backoffs.get((read, instrument), Backoff()).failures >= MAX_FAILURES
+
+
+def reported(state: State, inst: InstrumentState) -> Difference | None:
+    """Return the difference for which an instrument is halted, once a second reconciliation has confirmed it."""
+    about = "position", inst.market.instrument
+    return next((x for x in state.lasting if inst.count == "differs" and (x.kind, x.instrument) == about), None)
+
+
+def settle(state: State, inst: InstrumentState) -> None:
+    """Undo what the new prices have set off: entries, triggers and moves of a stop. Exits wait."""
+    for order in list(inst.orders.values()) if reported(state, inst) else ():
+        order.is_triggered, order.passed_at = order.is_triggered and bool(order.filled), 0
+        if order.role == "entry" and inst.placed(order):
+            order.cancel_reason = order.cancel_reason or HALTED
+        elif order.request.replaces and not (order.is_accepted or inst.placed(order)):
+            end(state, order, OrderRejected, HALTED)
+
+
+def tasks(state: State, inst: InstrumentState) -> list[Task]:
+    """Return a count that is due, and the urgent cancels. A stop leaves if it could only open a position."""
+    is_halted = reported(state, inst) is not None
+    would_open = is_halted and not (inst.market.has_harmless_stops or covered(inst.position, inst.held))
+    cancels = [
+        Task(Rank.CANCEL, placed)
+        for placed in inst.live.values()
+        if placed.status == "canceling"
+        or would_open
+        or (is_halted and placed.order.is_limit_exit)
+        or (placed.order.role == "entry" and not placed.order.is_wanted)
+    ]
+    return [*cancels, Task(Rank.CLARIFY, ReadHoldings(), state.now)] if inst.count == "due" else cancels
+
+
+def difference(inst: InstrumentState) -> Difference:
+    """Return what differs, and the way out.
+
+    More shares of a long position only understate the book's equity, so its other instruments trade on. Anything else
+    halts the book, which sizes its entries by that equity.
+    """
+    owners = f" (of which {plain(inst.other)} were not the book's)" if inst.other else ""
+    stops = ", ".join(terms_of(order) for order in inst.listing if order.trigger_price)
+    text = (
+        f"the book holds {plain(inst.position)}, the venue {plain(inst.held)}{owners}, with"
+        f" {f'the stop to {stops}' if stops else 'NO STOP'}; it is halted, because this may be a split or another"
+        " corporate action"
+    )
+    is_understated = ZERO < inst.position < inst.held - inst.other
+    return Difference("position", inst.market.instrument, text, WAY_OUT, halts=not is_understated)

@@ -13,8 +13,12 @@ from pathlib import Path
 import msgspec
 from boto3.session import Session
 from botocore.loaders import JSONFileLoader, Loader
+from botocore.session import Session as CoreSession
 from botocore.session import get_session
+from botocore.tokens import ScopedEnvTokenProvider
 from botocore.utils import parse_timestamp
+
+from quorum.connectors.environment import VARIABLES, WITHHELD
 
 _TIMES: dict[str, Callable[[str], datetime]] = {"Z": datetime.fromisoformat, "T": parsedate_to_datetime}
 """Time parsers by the text's last letter: ISO 8601 as in listings, and the format of HTTP headers."""
@@ -23,10 +27,23 @@ _TIMES: dict[str, Callable[[str], datetime]] = {"Z": datetime.fromisoformat, "T"
 def new_session(region: str | None = None) -> Session:
     """Return a session that behaves like boto3's default one, and creates its first client in half the time."""
     session = get_session()
+    if file := WITHHELD.get("AWS_SHARED_CREDENTIALS_FILE"):  # before the profiles are read
+        session.set_config_variable("credentials_file", file)
     session.get_component("response_parser_factory").set_parser_defaults(timestamp_parser=parse_time)
     paths = session.get_component("data_loader").search_paths
     session.register_component("data_loader", _Loader(paths, _FileLoader(), include_default_search_paths=False))
-    return Session(botocore_session=session, region_name=region)
+    made = Session(botocore_session=session, region_name=region)
+    _find_withheld_keys(session)
+    return made
+
+
+def _find_withheld_keys(session: CoreSession) -> None:
+    """Let AWS's credential chain see the variables that were taken out of the environment. It has no option for it."""
+    session.register_component("token_provider", ScopedEnvTokenProvider(session, VARIABLES))
+    provider = session.get_component("credential_provider").get_provider
+    provider("env").environ = provider("container-role")._environ = VARIABLES  # noqa: SLF001
+    web_identity = provider("assume-role-with-web-identity")
+    web_identity._get_env_config = lambda setting: VARIABLES.get(f"AWS_{setting.upper()}")  # noqa: SLF001
 
 
 def parse_time(text: object) -> datetime:

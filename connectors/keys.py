@@ -6,16 +6,14 @@ value is sent to a host only if `QUORUM_KEYS` or the table of default keys binds
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import NamedTuple
 
+from quorum.connectors.environment import BINDINGS, VARIABLES
 from quorum.schemas.errors import SecretError
 
-BINDINGS = "QUORUM_KEYS"
-"""Environment variable with the bindings: `HOST[:PORT]=VARIABLE`, separated by commas. The default port is 443."""
 AWS = "AWS"
 """Name used in a binding for the credentials that AWS's own credential chain finds."""
 ALPACA_KEYS = ("APCA_API_KEY_ID", "APCA_API_SECRET_KEY")
@@ -65,7 +63,7 @@ def origin_of(url: str) -> Origin:
     return Origin(scheme, host.lower(), int(port) if port else _PORTS[scheme])
 
 
-def key_for(url: str, requested: str = "", environment: Mapping[str, str] = os.environ) -> str:
+def key_for(url: str, requested: str = "", environment: Mapping[str, str] = VARIABLES) -> str:
     """Return the key that may be sent to an address, or an empty string if no key is bound to its host.
 
     `requested` is the variable that a file asks for; the default is the first variable bound to the host. Raises
@@ -80,7 +78,7 @@ def key_for(url: str, requested: str = "", environment: Mapping[str, str] = os.e
     return secret_in(variable, environment)
 
 
-def require_bound(origin: Origin, variable: str, environment: Mapping[str, str] = os.environ) -> None:
+def require_bound(origin: Origin, variable: str, environment: Mapping[str, str] = VARIABLES) -> None:
     """Raise SecretError unless this machine allows the variable's value to be sent to the host."""
     if variable not in bound_to(origin, environment):
         what = "AWS credentials" if variable == AWS else f"the variable {variable}"
@@ -91,7 +89,7 @@ def require_bound(origin: Origin, variable: str, environment: Mapping[str, str] 
         raise SecretError(f"keys are sent to {origin} only over https; write https://, or remove the key")
 
 
-def bound_to(origin: Origin, environment: Mapping[str, str] = os.environ) -> tuple[str, ...]:
+def bound_to(origin: Origin, environment: Mapping[str, str] = VARIABLES) -> tuple[str, ...]:
     """Return the variables whose values may be sent to a host, the default one last. Raises SecretError if a binding is
     malformed.
     """
@@ -102,7 +100,7 @@ def bound_to(origin: Origin, environment: Mapping[str, str] = os.environ) -> tup
     return tuple(dict.fromkeys([*found, *default] if default else found))
 
 
-def secret_in(variable: str, environment: Mapping[str, str] = os.environ) -> str:
+def secret_in(variable: str, environment: Mapping[str, str] = VARIABLES) -> str:
     """Return a variable's value. Raises SecretError, without the value, if it is missing or not valid in a header."""
     secret = environment.get(variable, "").strip()
     if not secret:
@@ -116,11 +114,12 @@ def secret_in(variable: str, environment: Mapping[str, str] = os.environ) -> str
 
 def aws_secret(name: str) -> str:
     """Return the text of a secret in AWS Secrets Manager. Raises SecretError, which never quotes it."""
-    import boto3  # noqa: PLC0415 - slow to import and rarely needed
-    from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415
+    from botocore.exceptions import BotoCoreError, ClientError  # noqa: PLC0415 - slow to import and rarely needed
+
+    from quorum.connectors.boto import new_session  # noqa: PLC0415
 
     try:
-        text: str = boto3.client("secretsmanager").get_secret_value(SecretId=name).get("SecretString", "")
+        text: str = new_session().client("secretsmanager").get_secret_value(SecretId=name).get("SecretString", "")
     except (BotoCoreError, ClientError) as error:
         raise SecretError(f"the secret {name} cannot be read: {error}") from None
     if not text:

@@ -18,6 +18,7 @@ from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
 from quorum import jit
+from quorum.connectors.files.consent import Handover
 from quorum.importpath import make_safe, safe_variables
 
 Task = TypeVar("Task")
@@ -122,7 +123,8 @@ class _Context(LokyContext):  # type: ignore[misc]
 def _executor() -> ProcessPoolExecutor:
     # Unlike multiprocessing, loky does not run the caller's script again in each worker.
     with safe_imports():  # the executor's locks start a resource tracker
-        return ProcessPoolExecutor(1, context=_Context(), initializer=_follow, initargs=(os.getpid(),))
+        inherited = os.getpid(), Handover.of_this_process()
+        return ProcessPoolExecutor(1, context=_Context(), initializer=_follow, initargs=inherited)
 
 
 def _one_of(count: int, worker: int, work: Callable[[Task], Result], task: Task) -> Result:
@@ -132,7 +134,7 @@ def _one_of(count: int, worker: int, work: Callable[[Task], Result], task: Task)
         return work(task)
 
 
-def _follow(parent: int) -> None:
+def _follow(parent: int, handover: Handover) -> None:
     """Leave Ctrl-C to the parent process, and exit if it is killed."""
 
     def watch() -> None:
@@ -140,5 +142,6 @@ def _follow(parent: int) -> None:
             time.sleep(ORPHAN_CHECK_S)
         os._exit(1)
 
+    handover.accept()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=watch, daemon=True).start()

@@ -13,6 +13,7 @@ from typing import Literal
 
 import msgspec
 
+from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
@@ -32,6 +33,7 @@ class CaveatWarning(UserWarning):
     """A result could mislead, for example because the book stopped trading early."""
 
 
+@keys_restored()
 def replay(
     book: BookLike | None = None,
     *,
@@ -96,6 +98,7 @@ def replay(
     return run
 
 
+@keys_restored()
 def sweep(
     book: BookLike,
     vary: Mapping[str, Iterable[object]],

@@ -10,7 +10,9 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.agents.series.loading import require_series
+from quorum.connectors.environment import keys_restored
 from quorum.connectors.files.code import read_source
+from quorum.connectors.files.consent import admit
 from quorum.replay.past import Past
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
@@ -22,6 +24,7 @@ from quorum.storage.rundir import BOOK
 from quorum.strategies.model.features import FeatureRows, complete
 
 
+@keys_restored()
 def features(
     book: BookLike,
     *,
@@ -41,6 +44,7 @@ def features(
     match data:
         case {"strategy": {"rule": str(name)} as strategy} if name.endswith(".py") and path.name != BOOK:
             code = replace(read_source(path.parent / name), files=())
+            admit({path.parent / name: code})
         case _:
             raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)

@@ -15,10 +15,12 @@ from quorum.agents.series import algebra, checks, define, exact, portfolio
 from quorum.agents.series.checks import Check
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.evaluate import USER_FILE, described
+from quorum.connectors.files.consent import guard_keys
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.strategies import ordering
 from quorum.strategies.guards import HOOKS, MAX_TURNS, TOO_LONG, guarded_file, plain
+from quorum.strategies.library import library
 from quorum.strategies.purity import STATE, problems
 
 
@@ -101,6 +103,8 @@ def load(code: Code) -> Mapping[str, object]:
     name = f"{USER_FILE}{code.sha256}"
     defined: dict[str, Any] = {"__name__": name, "__builtins__": BUILTINS, "__turns__": 0, "__source__": code.source}
     program = _program(code, name)
+    if code not in library().values():
+        guard_keys(code)
     try:
         exec(program, defined)  # noqa: S102 - running it is the point
     except Exception as error:  # noqa: BLE001 - whatever the file raises

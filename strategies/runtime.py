@@ -13,7 +13,7 @@ from socket import gethostname
 from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import Evaluate, Runtime
 from quorum.agents.series.graph import Graph
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of
@@ -49,7 +49,7 @@ def _compiled(graph: Graph) -> Evaluate:
 
 
 REPLAY = Runtime(_load, _compiled)
-"""For a book that was read from the user's own files."""
+"""For a book that was read from files that the user named."""
 
 
 def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
@@ -59,13 +59,14 @@ def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
 
 
 def live(named: Collection[Code] = ()) -> Runtime:
-    """Return the runtime for a book from a journal: it runs the library, trusted files, and those that the user named.
+    """Return the runtime for a book from a journal: it runs the library, `named`, and what may run live here.
 
     Rules are interpreted, because compiling would stall the worker's other books.
     """
 
     def load_trusted(code: Code) -> Mapping[str, object]:
-        require_trusted(code, named)
+        if not may_run_live(code):
+            require_trusted(code, named)
         return _load(code)
 
     return Runtime(load_trusted)

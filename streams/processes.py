@@ -22,6 +22,7 @@ from typing import NamedTuple, NoReturn
 
 from prometheus_client import Metric
 
+from quorum.connectors.files.consent import Handover
 from quorum.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring import logs, metrics
@@ -68,6 +69,7 @@ class Child(Part):
         """Raises QuorumError if the process ends by itself or hangs."""
         with self._started() as (process, pipe):
             with suppress(EOFError, OSError):
+                pipe.send(Handover.of_this_process())
                 pipe.send(self._job)
                 with until_stopped():
                     silent_s = 0.0  # counted, because time also passes while both processes are suspended
@@ -126,6 +128,7 @@ def main(descriptor: int) -> NoReturn:
     watch_threads()
     pipe, stopping, threads, code = Connection(descriptor), threading.Event(), Threads(), 0
     with _exit_without_parent():
+        pipe.recv().accept()
         job: Job = pipe.recv()
     logs.configure(job.worker, secrets=job.secrets)
     health = Health(job.worker)

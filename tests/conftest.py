@@ -10,7 +10,7 @@ import pkgutil
 import secrets
 import signal
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from importlib import import_module
 from pathlib import Path
@@ -22,6 +22,7 @@ from hypothesis.internal.conjecture import providers
 
 from benchmarks.realdata import REAL_DATA
 from quorum import jit
+from quorum.connectors.environment import VARIABLES, WITHHELD, keys_in
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
 from tests.tiers import TIER, sized
 
@@ -77,7 +78,9 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
-    """Keep fixtures that outlive a test away from the user's own cache, tokens, trials and folder of trusted code."""
+    """Keep fixtures that outlive a test away from the user's own keys, cache, tokens, trials and trusted code."""
+    for name in keys_in(os.environ):
+        del os.environ[name]
     os.environ["QUORUM_TRUST_DIR"] = str(tmp_path_factory.mktemp("trusted"))
     os.environ["QUORUM_TOKEN_DIR"] = str(tmp_path_factory.mktemp("tokens"))
     os.environ["QUORUM_PAPER_DIR"] = str(tmp_path_factory.mktemp("paper") / "session")
@@ -92,7 +95,16 @@ def _state_of_the_test() -> Iterator[None]:
         patch.setenv("QUORUM_TRUST_DIR", str(Path(os.environ["QUORUM_TRUST_DIR"]) / secrets.token_hex(8)))
         patch.setenv("QUORUM_PAPER_DIR", str(Path(os.environ["QUORUM_PAPER_DIR"]).with_name(secrets.token_hex(8))))
         patch.setenv("QUORUM_TRIAL_LOG", str(Path(os.environ["QUORUM_TRIAL_LOG"]).with_name(secrets.token_hex(8))))
+        patch.setattr("quorum.connectors.files.consent._vouched", set())
         yield
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown() -> Generator[None, None, None]:
+    """Put back the keys that a test's untrusted code has withheld, before its fixtures remove those that they set."""
+    os.environ.update(dict(VARIABLES))
+    WITHHELD.clear()
+    return (yield)
 
 
 @pytest.fixture(scope="session")

@@ -23,6 +23,7 @@ import msgspec
 from quorum.api.errors import without_paths
 from quorum.api.sources import Sources
 from quorum.api.work.workspace import Workspace
+from quorum.connectors.environment import VARIABLES
 from quorum.importpath import safe_variables
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import NotFoundError, QuorumError
@@ -137,7 +138,7 @@ class Jobs:
         """Run the commands until they end or are stopped. Raises QuorumError with the sentence of one that fails."""
         work = json.dumps([plan.commands, list(map(book_digest, plan.books))])
         command = sys.executable, "-u", "-m", "quorum.cli.job", work
-        variables, root = os.environ | safe_variables() | {"TMPDIR": scratch}, self.workspace.root
+        variables, root = dict(VARIABLES) | safe_variables() | {"TMPDIR": scratch}, self.workspace.root
         child = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, cwd=root, env=variables, start_new_session=True
         )

@@ -16,6 +16,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.plain import is_inside
 from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
@@ -70,7 +71,7 @@ class Workspace:
     def models(self) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yield the models with a known price whose provider's key is set, then those that the books define."""
         for kind in ("anthropic", "openai"):
-            if os.environ.get(f"{kind.upper()}_API_KEY") and find_spec("genai_prices"):
+            if VARIABLES.get(f"{kind.upper()}_API_KEY") and find_spec("genai_prices"):
                 from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
 
                 ids = (x.id for each in providers if each.id == kind for x in each.models if not x.deprecated)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from quorum.cli.printing import print_json, say
-from quorum.connectors.files.code import read_code
+from quorum.connectors.files.consent import admitted
 from quorum.connectors.store.protocol import place_of
 from quorum.console import fetch_progress
 from quorum.formats import moment
@@ -16,7 +16,7 @@ from quorum.research.gap.session import Step
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:
     """Print why a live book made more or less than its backtest, and write that to the page `html` if given."""
-    files = [read_code(path) for path in code]
+    files = admitted(code)
     with fetch_progress("replays", len(Step)) as advance:
         found = split_gap(run, place_of(archive) if archive else None, files, advance)
     if as_json:

@@ -11,6 +11,7 @@ from quorum.cli.backtest.compare import print_comparison
 from quorum.cli.backtest.running import completed
 from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
+from quorum.connectors.files.consent import admit
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.difference.changes import Change, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
@@ -60,7 +61,10 @@ def what_if(
 def _book(book: Book, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
 
     book, voters = without_voters(book, without)
-    file = named_code(Path(rule)) if rule and rule.endswith(".py") else None
+    file = None
+    if rule and rule.endswith(".py"):
+        file = named_code(Path(rule))
+        admit({Path(rule): file})
     change = Change(settings=assignments(settings), models=voters + added, rule=None if file else rule)
     try:
         changed = changed_book(book, change, file)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -12,6 +13,11 @@ import typer
 
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import say, tell
+
+_NO_SHORTS = (
+    "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
+    " position, the book stays flat. To allow shorts, set `shortable: true` in {file}."
+)
 
 
 def new(
@@ -39,6 +45,8 @@ def new(
     it, or without an archive, only the price-based voter is asked. No voter needs a network. Spot is not shorted.
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
+    The folder then counts as yours: its Python files run with your keys, without a question. See docs/security.md.
+
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
     With --like or --set, the book has no comments. A copy has no `accounts`.
@@ -49,11 +57,13 @@ def new(
 
     Example: quorum new mine.py --rule rsi_reversion
     """
+    from quorum.connectors.files.consent import claiming
     from quorum.connectors.files.strictyaml import parse_yaml
     from quorum.storage.book.files import build_book
     from quorum.storage.book.fitting import fitted_to
     from quorum.storage.book.starter import book_yaml, shortened, write_book
 
+    ctx.with_resource(claiming(_own_folders(book)))
     if book.suffix == ".py":
         from quorum.cli.book.strategy import write_strategy
 
@@ -79,10 +89,15 @@ def new(
     write_book(files, force=force)
     say(*(f"{path}" for path in files))
     if built and not built.has_portfolio and not all(each.shortable for each in built.instruments):
-        tell(
-            "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
-            f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}."
-        )
+        tell(_NO_SHORTS.format(file=list(files)[-1]))
+
+
+def _own_folders(file: Path) -> Iterator[Path]:
+    """Yield the working folder if the new file goes into or below it, and the file's folder if that has no code yet."""
+    if file.resolve().is_relative_to(Path.cwd()):
+        yield Path.cwd()
+    if not any(file.parent.glob("*.py")):
+        yield file.parent
 
 
 def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, force: bool) -> None:

@@ -97,7 +97,7 @@ def check(
     from quorum.replay.check import check_book, first_events
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.schemas.book.model import model_of
-    from quorum.storage.book.files import archive_of, inspect_book, parse_settings
+    from quorum.storage.book.files import admit_book, archive_of, read_settings
     from quorum.strategies.confined import confined
 
     is_alone = file.suffix == ".py"
@@ -105,11 +105,8 @@ def check(
         raise BookError(f"{file}: {'--archive' if archive else '--set'} needs a book; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
     sample["risk"] = {"max_position_pct": 1_000, "max_exposure_pct": 1_000}  # a portfolio may ask for any weights
-    book = (
-        parse_settings(sample | {"strategy": {"rule": file.name}}, file)
-        if is_alone
-        else inspect_book(file, overrides, archive)
-    )
+    settings = sample | {"strategy": {"rule": file.name}} if is_alone else read_settings(file, overrides, archive)
+    book = admit_book(settings, file)
     code = book.strategy.rule
     if isinstance(code, str):
         raise BookError(f"{file}: its rule is {code}, which is built in; name a file as strategy.rule")
@@ -129,17 +126,22 @@ def check(
 
 
 @commands.command("trust")
-def trust(files: Annotated[list[Path], typer.Argument(help="Python files that you have read.")]) -> None:
-    """Let live workers on this machine run these files, exactly as they are now.
+def trust(paths: Annotated[list[Path], typer.Argument(help="Python files that you have read, or folders.")]) -> None:
+    """Let code run with your keys on this machine.
 
-    `quorum live`, `quorum ops worker` and `quorum books apply` trust the files of the books that you give them. Run
-    this on the other machines of a cluster before you apply a changed file.
+    A file is trusted exactly as it is now, wherever its text appears: also in a run or a topic. Do this on the other
+    machines of a cluster before you apply a changed file.
+
+    A folder is trusted for the files directly in it, also after edits, whenever a command or its book names them.
 
     Example: quorum strategy trust rsi.py
     """
     from quorum.connectors.files import trust as store
     from quorum.connectors.files.code import read_code
 
-    for code in [read_code(file) for file in files]:
-        store.trust(code)
-        say(f"{code} is trusted in {store.trust_folder()}")
+    for each in [path.resolve() if path.is_dir() else read_code(path) for path in paths]:
+        if isinstance(each, Path):
+            store.own_folder(each)
+        else:
+            store.trust(each)
+        say(f"{each} is trusted in {store.trust_folder()}")

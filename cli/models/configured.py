@@ -117,9 +117,9 @@ def try_each(
     Example: quorum models test examples/btc.yaml --model words
     """
     from quorum.connectors.models.probe import question_of, voters_of, worst_of
-    from quorum.storage.book.files import inspect_book
+    from quorum.storage.book.files import admit_book, read_settings
 
-    read = inspect_book(book, overrides)
+    read = admit_book(read_settings(book, overrides), book)
     if not read.models:
         raise QuorumError(f"book {read.name} has no models to test")
     names = [one_of(sorted(read.models), model, "model")] if model else list(read.models)

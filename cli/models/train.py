@@ -323,6 +323,7 @@ def boost(
     """
     from quorum.cli.backtest.running import run_replay
     from quorum.connectors.files.code import read_code
+    from quorum.connectors.files.consent import claiming, gets_keys, vouch_for
     from quorum.console import Bar
     from quorum.replay.settings import Settings
     from quorum.research.books import without_votes
@@ -342,9 +343,11 @@ def boost(
     examples = train.examples_of(features, data.frames(), horizon)
     with Bar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))
-    save(out, untrained.source, plain, examples, periods, seed)
+    with claiming([] if any(out.glob("*.py")) else [out]):
+        save(out, untrained.source, plain, examples, periods, seed)
     _print_periods(examples, periods[:-1])
-    trained = build_book(without_votes(settings, read_code(out / RULE)), book)
+    rule = read_code(out / RULE)
+    trained = build_book(without_votes(settings, vouch_for(rule) if gets_keys(untrained) else rule), book)
     since_ns = int(periods[0].since) * NS_PER_S
     run_replay(trained, Settings(archive=source, out=out / "run", start_ns=since_ns, end_ns=end_ns))
     say("Each period of this backtest was traded by a model that knew only earlier outcomes.")

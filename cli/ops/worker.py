@@ -70,7 +70,7 @@ def worker(
 
     Workers of the same role share its work; a feed has one worker. Workers read from Kafka which books to run; `quorum
     books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
-    BOOK.yaml to trust the files that it names. For the role `feed`, BOOK.yaml runs the feeds that the book implies.
+    BOOK.yaml to allow the files that it names. For the role `feed`, BOOK.yaml runs the feeds that the book implies.
 
     The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/venues.md), and exits with
     code 8 when another takes over.
@@ -164,4 +164,4 @@ def _trust(path: Path, overrides: list[str], role: str) -> None:
     trust_books([book])
     files = ", ".join(map(str, book.code)) or "none"
     apply = shlex.join(["quorum", "books", "apply", str(path), *(f"--set={each}" for each in overrides)])
-    say(f"trusted Python files: {files}; to start or change the book, run `{apply}`")
+    say(f"Python files that may run: {files}; to start or change the book, run `{apply}`")

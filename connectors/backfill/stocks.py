@@ -6,13 +6,13 @@ The whole period is fetched each time: it takes a request or two, and both sourc
 from __future__ import annotations
 
 import csv
-import os
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.importers.actions import distributions, is_unreal, per_new_share, simplest
 from quorum.connectors.importers.report import printable
@@ -69,7 +69,7 @@ def _from_alpaca(symbol: str, since: datetime) -> Stock:
     from alpaca import data  # noqa: PLC0415 - an extra
     from alpaca.data.historical.corporate_actions import CorporateActionsClient  # noqa: PLC0415
 
-    keys, end = [os.environ.get(name) for name in ALPACA_KEYS], datetime.now(UTC) - timedelta(minutes=16)  # free plans
+    keys, end = [VARIABLES.get(name) for name in ALPACA_KEYS], datetime.now(UTC) - timedelta(minutes=16)  # free plans
     if not all(keys):
         raise ValueError(f"set {' and '.join(ALPACA_KEYS)}")
     asked = data.StockBarsRequest(

@@ -11,7 +11,6 @@ An exchange's feed publishes bars of the book's length and a sample of the quote
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
@@ -19,6 +18,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, WebhookFeed
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import venue_of
@@ -149,7 +149,7 @@ def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], ur
     if not contracts:
         return None
     feed = IbFeed(contracts=contracts, publish=("quotes" if book.features.bar_s % 60 else "bars",))
-    url = url or os.environ.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
+    url = url or VARIABLES.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
     try:
         host, port = urlsplit(url).hostname or feed.host, urlsplit(url).port or feed.port
     except ValueError:

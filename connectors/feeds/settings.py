@@ -6,7 +6,6 @@ The file contains no secrets. Settings that end in `_env` name the environment v
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from pkgutil import resolve_name
@@ -15,6 +14,7 @@ from typing import Annotated, Any, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
 from quorum.schemas.book.account import IbContract
@@ -276,7 +276,7 @@ def open_feed(name: str, settings: Kind) -> Feed:
     return feed
 
 
-def secrets_of(settings: Kind, environment: Mapping[str, str] = os.environ) -> list[str]:
+def secrets_of(settings: Kind, environment: Mapping[str, str] = VARIABLES) -> list[str]:
     """Return the secrets that a feed's settings refer to, so that they can be kept out of logs."""
     variables = [getattr(settings, name) for name in settings.__struct_fields__ if name.endswith("_env")]
     return [environment[variable] for variable in variables if environment.get(variable)]

@@ -5,12 +5,14 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from quorum.connectors.environment import VARIABLES
+
 _HOMES = {"CACHE": ".cache", "CONFIG": ".config", "STATE": ".local/state"}
 
 
 def user_path(variable: str, home: str, name: str = "") -> Path:
     """Return the path in an environment variable, or else `name` in Quorum's part of an XDG home, such as `STATE`."""
-    if configured := os.environ.get(variable):
+    if configured := VARIABLES.get(variable):
         return Path(configured)
     return Path(os.environ.get(f"XDG_{home}_HOME") or Path.home() / _HOMES[home]) / "quorum" / name
 

@@ -1,10 +1,16 @@
-"""Remembers which Python files this user allowed to run on this machine, as a folder of their digests.
+"""Remembers which code this user trusts on this machine: exact texts by their digests, and the user's own folders.
 
-A live worker finds a book's code in a topic, which others may write to. It runs that code only if it is trusted here.
+A folder counts only for files that are read from it. Code in a topic, lake or run has no folder, and needs its digest.
 """
 
 from __future__ import annotations
 
+import os
+import stat
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from hashlib import sha256
 from pathlib import Path
 
 from quorum.connectors.files.code import copy_verified
@@ -13,40 +19,100 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
 
+WITHOUT_KEYS, FOLDERS = "without-keys", "folders"
+"""Subfolders of the trust folder."""
+
 
 def trust(code: Code) -> None:
-    """Allow this exact text to run. Call it only for a file that the user named. Raises BookError if that fails."""
-    if is_trusted(code):  # the folder may be read-only
-        return
-    folder = trust_folder()
-    try:
-        folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        for file in code.files or ():
-            copy_verified(file, Path(file.path), trusted_copy(file))
-        (folder / code.sha256).write_text(f"{code.file}\n", encoding="utf-8")
-    except OSError as error:
-        raise BookError(
-            f"{folder}: cannot record that {code} is trusted: {error.strerror or error};"
-            " set QUORUM_TRUST_DIR to a folder that only you can write to"
-        ) from None
+    """Allow this exact text to run, with the user's keys. Raises BookError if that cannot be recorded."""
+    _record(code, trust_folder())
+
+
+def allow_without_keys(code: Code) -> None:
+    """Let live workers run this exact text, of a book that the user has started but not trusted. Raises BookError."""
+    _record(code, trust_folder() / WITHOUT_KEYS)
 
 
 def is_trusted(code: Code) -> bool:
-    """Return whether this exact text may run. If the folder cannot be read, nothing may."""
-    try:
-        return (trust_folder() / code.sha256).is_file() and all(trusted_copy(x).is_file() for x in code.files or ())
-    except OSError:
-        return False
+    """Return whether the user trusts this exact text. If the folder cannot be read, nothing is trusted."""
+    return _is_recorded(code, trust_folder())
+
+
+def may_run_live(code: Code) -> bool:
+    """Return whether a live worker may run this exact text, with or without keys."""
+    return is_trusted(code) or _is_recorded(code, trust_folder() / WITHOUT_KEYS)
 
 
 def trusted_copy(file: Weights) -> Path:
-    """Return where a trusted model's file is kept. It needs trust because a pickle is code.
+    """Return where the file of a model that may run live is kept. It needs trust because a pickle is code.
 
     A live book reads only this copy, so training again changes nothing until the book is applied.
     """
-    return trust_folder() / f"model-{file.sha256}"
+    copy = _copy_of(file, trust_folder())
+    return copy if copy.is_file() else _copy_of(file, trust_folder() / WITHOUT_KEYS)
+
+
+def own_folder(folder: Path) -> None:
+    """Trust the files directly in a folder, also after edits. Raises BookError if that cannot be recorded."""
+    if not is_own_folder(folder):
+        with _recording(folder, trust_folder() / FOLDERS):
+            _mark_of(folder).write_bytes(os.fsencode(folder.resolve()) + b"\n")
+
+
+def is_own_folder(folder: Path) -> bool:
+    """Return whether the user trusts this folder. Its parent does not count: downloads are unpacked into subfolders."""
+    return _exist(_mark_of(folder))
+
+
+def is_shared_folder(folder: Path) -> bool:
+    """Return whether other people's files commonly land in a folder, or anyone can write to it."""
+    usual = [Path(each).expanduser() for each in ("~", "~/Desktop", "~/Downloads")]
+    usual += [Path(os.environ[name]) for name in ("TMPDIR", "TEMP", "XDG_DOWNLOAD_DIR") if os.environ.get(name)]
+    if folder.resolve() in (each.resolve() for each in usual):
+        return True
+    return sys.platform != "win32" and folder.exists() and bool(folder.stat().st_mode & stat.S_IWOTH)
 
 
 def trust_folder() -> Path:
     """Return the folder of digests: the value of QUORUM_TRUST_DIR, or a folder in the user's configuration."""
     return user_path("QUORUM_TRUST_DIR", "CONFIG", "trusted")
+
+
+def _record(code: Code, store: Path) -> None:
+    if not _is_recorded(code, store):  # the folder may be read-only
+        with _recording(code, store):
+            for file in code.files or ():
+                copy_verified(file, Path(file.path), _copy_of(file, store))
+            (store / code.sha256).write_text(f"{code.file}\n", encoding="utf-8")
+
+
+@contextmanager
+def _recording(what: Code | Path, store: Path) -> Iterator[None]:
+    try:
+        trust_folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+        store.mkdir(exist_ok=True)
+        yield
+    except OSError as error:
+        raise BookError(
+            f"{trust_folder()}: cannot record that {what} is trusted: {error.strerror or error};"
+            " set QUORUM_TRUST_DIR to a folder that only you can write to"
+        ) from None
+
+
+def _is_recorded(code: Code, store: Path) -> bool:
+    return _exist(store / code.sha256, *(_copy_of(each, store) for each in code.files or ()))
+
+
+def _exist(*files: Path) -> bool:
+    try:
+        return all(each.is_file() for each in files)
+    except OSError:
+        return False
+
+
+def _copy_of(file: Weights, store: Path) -> Path:
+    return store / f"model-{file.sha256}"
+
+
+def _mark_of(folder: Path) -> Path:
+    return trust_folder() / FOLDERS / sha256(os.fsencode(folder.resolve())).hexdigest()

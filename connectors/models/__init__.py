@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from pkgutil import resolve_name
 
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import may_run_live
 from quorum.connectors.models.agent.session import Means, Replies
 from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import Budget
@@ -34,7 +34,7 @@ def model_clients(
     budget: Budget,
     emit: Emit,
     clock: Callable[[], int],
-    may_run: Callable[[Code], bool] = is_trusted,
+    may_run: Callable[[Code], bool] = may_run_live,
     lookup: Lookup | None = None,
     replies: Replies | None = None,
 ) -> dict[str, Voter]:

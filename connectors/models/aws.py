@@ -6,13 +6,13 @@ call.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any, TypeVar
 
 import msgspec
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.models.http import CONNECT_S
 from quorum.connectors.models.provider import FREE, CallError
 from quorum.connectors.models.refusals import connection_lost, no_connection, refusal, timed_out, unreadable
@@ -50,10 +50,11 @@ def client(
         connect_timeout=min(CONNECT_S, longest_s),
         read_timeout=longest_s,
         max_pool_connections=calls,
+        signature_version="bearer" if VARIABLES.get(bearer) else None,  # the SDK would look only in os.environ
     )
     try:
         session = new_session(region or None)
-        if session.get_credentials() is None and not os.environ.get(bearer):
+        if session.get_credentials() is None and not VARIABLES.get(bearer):
             raise BookError("the AWS keys are missing: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile")
         return session.client(service, endpoint_url=endpoint or None, config=config)
     except (BotoCoreError, ValueError) as error:  # ValueError: the endpoint is not a valid address

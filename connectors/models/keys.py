@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import re
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import key_for, origin_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import BookError
@@ -33,7 +33,7 @@ class Address(NamedTuple):
         return "" if self.key == NO_KEY else self.key
 
 
-def address_of(settings: ModelSettings, environment: Mapping[str, str] = os.environ) -> Address:
+def address_of(settings: ModelSettings, environment: Mapping[str, str] = VARIABLES) -> Address:
     """Return the address of a model and its key.
 
     Raises BookError if the address could contain a secret, and SecretError if it is malformed or the key is missing or

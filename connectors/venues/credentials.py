@@ -6,11 +6,11 @@ another variable nor send one exchange's key to another.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 
 import msgspec
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import aws_secret
 from quorum.schemas.book.account import Account
 from quorum.schemas.errors import SecretError
@@ -43,7 +43,7 @@ class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
         return text
 
 
-def credentials_of(account: Account, environment: Mapping[str, str] = os.environ) -> Credentials:
+def credentials_of(account: Account, environment: Mapping[str, str] = VARIABLES) -> Credentials:
     """Read `QUORUM_VENUE_<ACCOUNT>_KEY`, `_SECRET` and `_PASSWORD`, or the AWS secret that `_SECRET_ID` names.
 
     Raises SecretError, which never contains a key.

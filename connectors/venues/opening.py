@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import time
 from collections.abc import Callable, Sequence
 from pkgutil import resolve_name
 from typing import NamedTuple
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import origin_of
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
@@ -64,7 +64,7 @@ def open_venue(
     `clock` must be the executor's, because the adapter compares it with each placement's `send_by`.
     """
     account = book.accounts[venue]
-    url = url or os.environ.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
+    url = url or VARIABLES.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
     if url and account.kind != "ib" and not origin_of(url).is_private:  # TWS gets no key
         raise SecretError(f"keys are sent to {origin_of(url)} only over https; write https://, or use a tunnel")
     support = ADAPTERS.get((account.kind, account.exchange)) or ADAPTERS[account.kind, ""]

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from quorum.connectors.files.code import read_code
+from quorum.connectors.files.consent import admitted
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.audit.live import audit_live
 from quorum.replay.audit.log import Audited
@@ -52,7 +52,7 @@ def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()
             )
         if not place.exists():
             raise ArchiveError(f"{place}: the archive of {run_dir} was not found; name its new location with --archive")
-    runtime = for_audit([read_code(path) for path in code])
+    runtime = for_audit(admitted(code))
     with ExitStack() as opened:
         if place is None or is_live:
             return audit_live(run_dir, book, runtime, opened)

@@ -188,6 +188,7 @@ def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> Ru
         return RuleOption(name, BUILT_IN_RULES[rule], [])
     about, series = ["A rule of your own."], None
     if rule.files is None:  # loading a @model would run its libraries
+        require_trusted(rule)
         defined = live().load(rule)
         found = rule_in(rule, defined)
         about = [" ".join(str(each).split()) for each in (defined.get("__doc__"), found.function.__doc__) if each]

@@ -15,6 +15,7 @@ from subprocess import PIPE
 from typing import TypeVar
 
 from quorum.collector import gc_paused
+from quorum.connectors.environment import VARIABLES
 from quorum.importpath import safe_variables
 from quorum.schemas.errors import QuorumError
 from quorum.strategies.confined import limit
@@ -30,7 +31,9 @@ async def in_child(work: Callable[[], T]) -> T:
     """Return what `work` returns. Raises QuorumError if it fails or exceeds a limit. Cancelling kills the child."""
     limits = MAX_MEMORY_BYTES, MAX_FILE_BYTES, 2 * MAX_S  # the last ends a child whose server was killed
     command = sys.executable, "-m", __name__
-    child = await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE, env=os.environ | safe_variables())
+    child = await asyncio.create_subprocess_exec(
+        *command, stdin=PIPE, stdout=PIPE, env=dict(VARIABLES) | safe_variables()
+    )
     try:
         async with asyncio.timeout(MAX_S):
             answer, _ = await child.communicate(pickle.dumps((work, limits)))

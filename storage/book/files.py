@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from copy import deepcopy
 from difflib import get_close_matches
 from hashlib import sha256
@@ -16,8 +16,9 @@ from msgspec import Meta
 
 from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.code import read_code
+from quorum.connectors.files.consent import admit, gets_keys
 from quorum.connectors.files.strictyaml import read_yaml
-from quorum.connectors.files.trust import trust
+from quorum.connectors.files.trust import allow_without_keys, trust
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.schemas.book.book import Book
@@ -31,6 +32,7 @@ from quorum.storage.book.universe import with_archive, with_universe, without_pl
 from quorum.strategies.library import library
 
 MAX_FOLDER_CHARS = 120
+ReadCode = Callable[[Path], Code]
 
 
 def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
@@ -43,13 +45,21 @@ def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False)
 
     A sample only tries out a rule, and is never run.
     """
-    book = parse_settings(settings, path)
+    book = admit_book(settings, path)
     if not is_sample:
         require_checked(book, path)
     if book.code or book.analysts.prompt:
         from quorum.strategies.runtime import check_code
 
         check_code(book)
+    return book
+
+
+def admit_book(settings: dict[str, Any], path: Path) -> Book:
+    """Build a book whose Python files are about to run: ask about untrusted ones, or withhold the keys. Runs none."""
+    files: dict[Path, Code] = {}
+    book = parse_settings(settings, path, lambda file: files.setdefault(file, named_code(file)))
+    admit(files, [each.api_key_env for each in book.models.values()])
     return book
 
 
@@ -69,9 +79,9 @@ def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: st
     return parse_settings(read_settings(path, overrides, archive), path)
 
 
-def parse_settings(settings: dict[str, Any], path: Path) -> Book:
+def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_code) -> Book:
     """Build a book like `build_book`, without running any of its Python files."""
-    data = load_files(deepcopy(settings), path)
+    data = _load_files(deepcopy(settings), path, read)
     try:
         return without_places(parse_book(with_calendars(with_universe(data, path.parent))), data)
     except BookError as error:
@@ -125,7 +135,7 @@ def _is_stored(path: Path) -> bool:
     return path.name == BOOK
 
 
-def load_files(data: dict[str, Any], path: Path) -> dict[str, Any]:
+def _load_files(data: dict[str, Any], path: Path, read: ReadCode) -> dict[str, Any]:
     """Replace the file names in a book's settings with what the files contain, and return the settings.
 
     Names are relative to the folder of `path`, the book's file, which need not exist. Raises BookError if a file cannot
@@ -139,14 +149,14 @@ def load_files(data: dict[str, Any], path: Path) -> dict[str, Any]:
         documents["library"] = str((path.parent / documents["library"]).absolute())
     strategy = data.get("strategy")
     if isinstance(strategy, dict) and strategy.get("rule", "none") not in ("ema_cross", "none", "portfolio_vote"):
-        strategy["rule"] = _rule_named(strategy["rule"], path)
+        strategy["rule"] = _rule_named(strategy["rule"], path, read)
     risk = data.get("risk")
     if isinstance(risk, dict) and risk.get("code") is not None:
-        risk["code"] = _code_of(risk["code"], path, "risk.code")
+        risk["code"] = _code_of(risk["code"], path, "risk.code", read)
     models = data.get("models")
     for name, model in models.items() if isinstance(models, dict) else ():
         if isinstance(model, dict) and model.get("code") is not None:
-            model["code"] = _code_of(model["code"], path, f"models.{name}.code")
+            model["code"] = _code_of(model["code"], path, f"models.{name}.code", read)
         if isinstance(model, dict) and model.get("weights") is not None:
             model["weights"] = _weights_of(model["weights"], path, f"models.{name}.weights")
     return data
@@ -165,27 +175,27 @@ def _weights_of(named: object, path: Path, setting: str) -> object:
     return named
 
 
-def _rule_named(name: object, path: Path) -> Code:
+def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
     """Return a rule of the library, or a file beside the book at `path`. Source in the book itself is refused."""
     if isinstance(name, Code):  # a caller has read it; no YAML or JSON gives this type
         return name
     if isinstance(name, str) and (name in library() or name.endswith(".py")):
-        return library().get(name) or _code_of(name, path, "strategy.rule")
+        return library().get(name) or _code_of(name, path, "strategy.rule", read)
     names = ", ".join(["ema_cross", "none", *library(), "portfolio_vote"])
     raise BookError(f"{path}: strategy.rule must name a .py file, or one of {names}")
 
 
-def _code_of(reference: object, book: Path, setting: str) -> Code:
+def _code_of(reference: object, book: Path, setting: str, read: ReadCode) -> Code:
     """Read the Python file that a setting names. Raises BookError for inline source, and for the book of a run."""
     if not isinstance(reference, str) or _is_stored(book):
         raise BookError(
             f"{book}: {setting}: code inside a book or a run is never run; name a .py file in a BOOK.yaml of your own"
         )
-    return named_code(book.parent / reference)
+    return read(book.parent / reference)
 
 
 def named_code(path: Path) -> Code:
-    """Read a Python file that may run because the user named it. Raises BookError.
+    """Read a Python file that the user named, in order to run it. Raises BookError.
 
     In a job of the server, the text that was read must be trusted: the file may have changed since the server's check.
     """
@@ -198,13 +208,19 @@ def named_code(path: Path) -> Code:
 
 
 def trust_books(books: Iterable[Book]) -> None:
-    """Let live workers on this machine run the Python files of books that `load_book` read."""
+    """Let live workers on this machine run the Python files of books that `load_book` read.
+
+    Starting a book is no consent: files that ran without keys in this process do so in the workers too.
+    """
     from quorum.strategies.runtime import check_live_code
 
     for book in books:
         check_live_code(book)
         for code in book.code:
-            trust(code)
+            if gets_keys(code):
+                trust(code)
+            else:
+                allow_without_keys(code)
 
 
 def _explained(refusal: str) -> str:

@@ -5,7 +5,6 @@ The variable `QUORUM_RISK_ORDER_PCT=5` sets `risk.order_pct`.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -17,6 +16,7 @@ from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
 
+from quorum.connectors.environment import VARIABLES
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -38,19 +38,19 @@ _TYPO_LIKENESS, _ONE_LETTER_OFF = 0.9, 0.94
 
 def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
     """Return a file's settings with the environment's values, and print each on standard error. Raises BookError."""
-    variables = _variables(os.environ)
+    variables = _variables(VARIABLES)
     if not variables:
         return data
     from quorum.schemas.book.parse import with_values
 
     for setting, name in variables.items():
-        sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {os.environ[name]}\n")
+        sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {VARIABLES[name]}\n")
     return with_values(data, environment_values())
 
 
 def environment_values() -> dict[str, Scalar | None]:
     """Return the values that the environment sets, by their paths in a book. Raises BookError."""
-    return {setting: parse_value(os.environ[name]) for setting, name in _variables(os.environ).items()}
+    return {setting: parse_value(VARIABLES[name]) for setting, name in _variables(VARIABLES).items()}
 
 
 def _variables(environment: Mapping[str, str]) -> dict[str, str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import sys
 from collections.abc import Callable, Sequence
@@ -14,6 +13,8 @@ from typing import overload
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition, Function
 from quorum.agents.series.evaluate import USER_FILE, described
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.files.consent import guard_keys
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 
@@ -49,6 +50,7 @@ def model(
 @lru_cache(maxsize=16)
 def model_in(code: Code) -> Model:
     """Run a file and return its model, without loading it. Raises BookError. The caller decides whether to trust it."""
+    guard_keys(code)
     name = f"quorum_model_{code.sha256}"
     module = sys.modules[name] = ModuleType(name)  # dataclasses look their module up
     try:
@@ -66,7 +68,7 @@ def model_in(code: Code) -> Model:
 def first_line(error: BaseException) -> str:
     """Return an error with its line in the user's file, without addresses, keys, or a library's pages of advice."""
     text = described(error)
-    for name, value in os.environ.items():
+    for name, value in VARIABLES.items():
         if len(value) >= SHORTEST_SECRET and re.search("KEY|SECRET|TOKEN|PASS", name.upper()):
             text = text.replace(value, f"${name}")
     return re.sub(r"://\S+", "://...", text.strip().partition("\n")[0])

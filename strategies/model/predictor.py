@@ -18,7 +18,7 @@ from quorum.agents.common.frame import Floats, Frame, index_of
 from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
-from quorum.connectors.files.trust import is_trusted, trusted_copy
+from quorum.connectors.files.trust import may_run_live, trusted_copy
 from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -149,7 +149,7 @@ class LivePredictor:
 
     def __init__(self, book: Book, code: Code) -> None:
         """Load the model. Raises BookError if that fails, or if its source or a file is not trusted here."""
-        if not is_trusted(code):
+        if not may_run_live(code):
             raise UntrustedError(code)
         self.features = FeatureRows(book, code, may_compile=False)
         self._fitted, self._author = Fitted(code, self.features, trusted_copy), Author(book, code)

@@ -19,7 +19,7 @@ from typing import cast
 
 from msgspec.structs import replace
 
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import may_run_live
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -92,7 +92,7 @@ class DeskPartition:
                 continue
             if not by_book and record.entries() is None:
                 self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
-            has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self.hosts.values())
+            has_new_trust = any(host.untrusted and may_run_live(host.untrusted) for host in self.hosts.values())
             if self.offset is None or has_new_trust or self._has_gaps(by_book):
                 self._report(sent)
                 self._catch_up(record.offset)

@@ -20,7 +20,7 @@ from operator import attrgetter
 from typing import cast
 
 from quorum.agents.common.snapshot import NEVER
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import may_run_live
 from quorum.priority import urgent
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
@@ -181,7 +181,7 @@ class Host(Part):
                     self.inbox.wake.clear()
                     with urgent():
                         self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
-                    if (code := self.trading.desk.untrusted) and is_trusted(code):
+                    if (code := self.trading.desk.untrusted) and may_run_live(code):
                         self._resume_trading()
             self.turn(is_last=True)
         finally:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import threading
 import time
@@ -12,6 +11,7 @@ from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from quorum.connectors.environment import VARIABLES
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven
 from quorum.streams import shutdown
@@ -36,7 +36,7 @@ class Process:
     def __init__(self, event_log: EventLog, name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
         """Set up the logs. `port` and `host` are those of the health pages."""
         self.event_log, self._name, self._address = event_log, name, (port, host)
-        self._secrets = [value for variable, value in os.environ.items() if _SECRET.fullmatch(variable)]
+        self._secrets = [value for variable, value in VARIABLES.items() if _SECRET.fullmatch(variable)]
         self.hide(secrets)
         self.health, self.registry, self.opened = Health(name), Registry(event_log), ExitStack()
         self.parts: dict[str, Callable[[], Part]] = {}

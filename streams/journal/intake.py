@@ -13,7 +13,7 @@ import msgspec
 
 from quorum.agents.common.changes import sharing_refusal
 from quorum.agents.desk import Desk
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import may_run_live
 from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
@@ -268,7 +268,7 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
         check_book(book)
         if book.code:
             Desk(book, live())
-        if (model := model_of(book)) and not is_trusted(model):
+        if (model := model_of(book)) and not may_run_live(model):
             raise UntrustedError(model)
     except (BookError, msgspec.DecodeError) as error:
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None

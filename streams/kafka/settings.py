@@ -5,7 +5,6 @@ Secrets come from the environment or AWS Secrets Manager, and no text that this 
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Literal
@@ -13,6 +12,7 @@ from zlib import crc32
 
 import msgspec
 
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import aws_secret
 from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.topics import PARTITIONS
@@ -54,6 +54,11 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
     def __repr__(self) -> str:
         """Return a representation without secrets."""
         return f"Kafka({self.bootstrap!r}, namespace={self.namespace!r}, security={self.security!r})"
+
+    @property
+    def brokers(self) -> list[str]:
+        """The addresses in `bootstrap`, read as librdkafka does: it allows spaces, and a prefix such as `SSL://`."""
+        return [address.rpartition("://")[2] for address in self.bootstrap.replace(",", " ").split()]
 
     def name(self, name: str) -> str:
         """Return the name of a topic, group or transaction in this namespace."""
@@ -124,7 +129,7 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def kafka_from(environment: Mapping[str, str] = os.environ) -> Kafka:
+def kafka_from(environment: Mapping[str, str] = VARIABLES) -> Kafka:
     """Read the settings from `QUORUM_KAFKA_BOOTSTRAP`, `_NAMESPACE`, `_SECURITY` and so on.
 
     `QUORUM_KAFKA_PASSWORD_SECRET` names a secret in AWS Secrets Manager that contains the password, either by itself or

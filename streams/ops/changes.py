@@ -10,7 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import settings_sha256
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import may_run_live
 from quorum.envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
@@ -89,7 +89,7 @@ def start_of(registry: Registry, file: Book) -> Start:
     book = book_of(json.dumps(_merged(*(json.loads(settings_of(each)) for each in (running, old, file)))))
     check_book(book)
     for code in book.code:
-        if code not in file.code and not is_trusted(code):
+        if code not in file.code and not may_run_live(code):
             raise BookError(f"{book.name} runs {code}, which is not trusted here; use `quorum books apply`")
     return Start(running if book == running else book, file, running)
 

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 import yaml
 
+from quorum.connectors.files.trust import own_folder
 from quorum.envelope import envelope
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -69,6 +70,7 @@ class Stage:
         for name, section in sections.items():
             self.settings[name] = self.settings.get(name, {}) | section
         self.write(FILE, self.settings)
+        own_folder(self.folder)
         book = load_book(self.folder / FILE)
         trust_books([book])
         request_changes(KafkaLog(self.kafka), [book], COLLEAGUE)

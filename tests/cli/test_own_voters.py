@@ -13,7 +13,7 @@ import msgspec
 import pytest
 
 from quorum.agents.common.changes import differences
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
@@ -121,7 +121,7 @@ def test_the_book_of_a_run_cannot_name_a_file_next_to_it() -> None:
 
 @pytest.mark.parametrize("command", ["live", "ops worker gateway", "books apply", "books apply --dry-run"])
 @pytest.mark.slow
-def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commands_that_run_a_book_allow_its_files_without_keys(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     import_module("quorum.streams.live")  # first, so that no module imports a mock and keeps it
     import_module("quorum.streams.ops.changes")
     for name in ("cli.cluster.cluster", "streams.kafka.admin.create_topics", "streams.monitoring.logs.configure"):
@@ -133,7 +133,8 @@ def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pyt
     monkeypatch.setattr("quorum.streams.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now")))
     write_book()
     assert quorum(*command.split(), "book.yaml").err in ("", "quorum: would run now\n")
-    assert is_trusted(Code.of("mine.py", IMPURE)) == (command != "books apply --dry-run")
+    assert not is_trusted(Code.of("mine.py", IMPURE))
+    assert may_run_live(Code.of("mine.py", IMPURE)) == (command != "books apply --dry-run")
     assert not Path("ran").exists()
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 
-from quorum.connectors.keys import BINDINGS, origin_of
+from quorum.connectors.environment import BINDINGS
+from quorum.connectors.keys import origin_of
 
 
 def bind(variables: str, *urls: str) -> None:

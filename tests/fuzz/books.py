@@ -23,8 +23,8 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.connectors.environment import BINDINGS
 from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds, open_feed
-from quorum.connectors.keys import BINDINGS
 from quorum.connectors.models.keys import address_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import check

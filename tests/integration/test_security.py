@@ -104,7 +104,7 @@ def secured(_jdk: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Se
 def secret(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Stub AWS Secrets Manager with the secret that the manual names."""
     client = boto3.client("secretsmanager", region_name="eu-west-1", aws_access_key_id="x", aws_secret_access_key="x")
-    monkeypatch.setattr(boto3, "client", lambda _: client)
+    monkeypatch.setattr(boto3.Session, "client", lambda *_: client)
     with Stubber(client) as stubber:
         text = json.dumps({"username": "admin", "password": PASSWORD})
         stubber.add_response("get_secret_value", {"SecretString": text}, {"SecretId": "AmazonMSK_quorum"})

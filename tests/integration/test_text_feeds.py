@@ -10,12 +10,18 @@ from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.processing.feeding import newest_events
-from tests.connectors.feeds.text_sources import XSource
+from tests.connectors.feeds.text_sources import TOKENS, XSource
 from tests.integration.feeding import fed, published, wait_for_published
 
 pytestmark = pytest.mark.nightly
 
 COUNT = 300
+
+
+@pytest.fixture(autouse=True)
+def _tokens(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, token in TOKENS.items():
+        monkeypatch.setenv(name, token)
 
 
 def test_publishes_every_post_once_despite_a_disconnect_and_a_restart(kafka: Kafka) -> None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.changes import differences
 from quorum.agents.running import RunningBook
+from quorum.connectors.files.trust import own_folder
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.model import model_of
@@ -211,6 +212,7 @@ def test_a_model_runs_only_once_its_book_is_applied_and_its_errors_show_no_secre
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SOME_KEY", "hunter2hunter2")
+    own_folder(tmp_path)
     path, source = write_model(tmp_path), tmp_path / "dip.py"
     source.write_text("import os\nraise ValueError('denied ' + os.environ['SOME_KEY'])\n" + source.read_text())
     book = load_book(path)

@@ -183,7 +183,7 @@ def test_a_model_gets_the_same_values_in_training_and_live(tmp_path: Path, monke
     model = '@model\ndef wanted(bar, fitted, x=series("x")):\n    return x\n'
     (tmp_path / "rule.py").write_text(HEAD.replace("rule", "model") + model)
     assert api.features(path).column("x").to_pylist() == shown(path) == [1, 0]
-    monkeypatch.setattr(predictor, "is_trusted", lambda _: True)
+    monkeypatch.setattr(predictor, "may_run_live", lambda _: True)
     book = build_book(read_settings(path), path)
     live, source = predictor.LivePredictor(book, next(iter(book.code))), open_archive(tmp_path / "archive", book)
     live.read([replace(next(source.series()), book=book.name, seq=1), next(source.frames()).event(6, book.name, 2)])

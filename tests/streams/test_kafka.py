@@ -90,7 +90,7 @@ def test_rejects_unknown_settings_and_values(name: str, value: str, message: str
 def vault(monkeypatch: pytest.MonkeyPatch) -> Iterator[Stubber]:
     """Stub AWS Secrets Manager."""
     client = boto3.client("secretsmanager", region_name="eu-west-1", aws_access_key_id="x", aws_secret_access_key="x")
-    monkeypatch.setattr(boto3, "client", lambda service: {"secretsmanager": client}[service])
+    monkeypatch.setattr(boto3.Session, "client", lambda _, service: {"secretsmanager": client}[service])
     with Stubber(client) as stubber:
         yield stubber
         stubber.assert_no_pending_responses()

@@ -14,7 +14,7 @@ from hashlib import blake2b
 from typing import cast
 from unittest.mock import patch
 
-from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
@@ -77,6 +77,7 @@ class Simulation:
             DeskPart: partial(DeskLoop, self.broker),
             PaperExecutor: partial(PaperExecutor, snapshot_every_s=self.plan.snapshot_s),
             is_trusted: lambda _: True,
+            may_run_live: lambda _: True,
             provider_of: lambda settings, *_: self._providers[settings.model_id],
         }
         failure = ""

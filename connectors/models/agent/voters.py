@@ -16,6 +16,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum import formats
+from quorum.connectors.files.consent import guard_keys
 from quorum.connectors.models.agent.server import POLL_S, serving
 from quorum.connectors.models.agent.session import Means, Session, StepError
 from quorum.connectors.models.agent.tools import QUERIES, function_of
@@ -106,6 +107,7 @@ class ProgramVoter(SteppingVoter):
         code, request = self._code, session.request
         if not self._may_run(code):
             return untrusted(code)
+        guard_keys(code)  # it could read the environment of its parent
         with TemporaryDirectory(prefix="quorum-agent-", ignore_cleanup_errors=True) as home, serving(session) as found:
             task = code.file, code.source, tuple(QUERIES), _question_of(request)
             Path(home, "question.json").write_bytes(json.encode(task))

@@ -1,7 +1,7 @@
 """Runs a voter in a child process, so that a hang or a crash costs one answer and nothing else.
 
 The process starts at the first question and answers one question at a time. It is killed if it misses a deadline, and
-the next question starts a new one. It is not a sandbox: it has the user's rights and environment.
+the next question starts a new one. It is not a sandbox: it has the user's rights, and their keys if trusted.
 """
 
 from __future__ import annotations
@@ -20,6 +20,8 @@ from typing import cast
 
 from msgspec.structs import replace
 
+from quorum.connectors.environment import VARIABLES, without_keys
+from quorum.connectors.files.consent import gets_keys, guard_keys
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.voters.protocol import NO_TURN, Answer, Opinion, no_opinion
@@ -102,7 +104,7 @@ class _Child:
         with theirs:
             process = subprocess.Popen(  # noqa: S603 - our own module
                 [sys.executable, "-u", "-m", f"{__package__}.child", str(theirs.fileno())],
-                env=os.environ | safe_variables(),
+                env=_environment(settings.code) | safe_variables(),
                 stdin=subprocess.PIPE,
                 stdout=STDERR,  # a voter's prints must not mix with a command's results
                 pass_fds=[theirs.fileno()],
@@ -110,6 +112,14 @@ class _Child:
             )
         self.kill = weakref.finalize(self, kill_group, process)
         self.pipe.send_bytes(encode(settings))
+
+
+def _environment(code: Code | None) -> dict[str, str]:
+    """Return the variables of a voter's process. A GGUF model, which has no code, needs no keys."""
+    if code is None:
+        return without_keys()
+    guard_keys(code)
+    return dict(VARIABLES) if gets_keys(code) else without_keys()
 
 
 def untrusted(code: Code) -> Answer:

@@ -9,6 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.connectors.files.code import read_source
+from quorum.connectors.files.consent import admit, vouch_for
 from quorum.connectors.files.plain import file_sha256
 from quorum.research.learning.boost.train import Examples, Period, hit_rate
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
@@ -27,7 +28,11 @@ def untrained_rule(out: Path) -> Code:
     code = read_source(out / RULE if (out / RULE).exists() else Path(__file__).with_name("rule.py"))
     if MODELS not in code.source:
         raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @model line, or choose another --out")
-    return msgspec.structs.replace(code, files=())
+    untrained = msgspec.structs.replace(code, files=())
+    if not (out / RULE).exists():
+        return vouch_for(untrained)
+    admit({out / RULE: untrained})
+    return untrained
 
 
 def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:

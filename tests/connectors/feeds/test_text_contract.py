@@ -6,10 +6,16 @@ import asyncio
 
 import pytest
 
-from tests.connectors.feeds.text_sources import CASES
+from tests.connectors.feeds.text_sources import CASES, TOKENS
 from tests.contracts.feeds import CHECKS, Check, FeedCase
 
 pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def _tokens(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, token in TOKENS.items():
+        monkeypatch.setenv(name, token)
 
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.__name__)

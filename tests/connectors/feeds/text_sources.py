@@ -6,7 +6,6 @@ import asyncio
 import csv
 import io
 import json
-import os
 import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -31,7 +30,7 @@ from tests.contracts.feeds import FeedCase, Source
 
 POLL_S = 0.05
 GARBLED = b'{"data": {"id": "1", "te'
-os.environ |= {"X_BEARER_TOKEN": servers.TOKEN, "NEWSAPI_KEY": servers.TOKEN, "QUORUM_WEBHOOK_SECRET": servers.TOKEN}
+TOKENS = {"X_BEARER_TOKEN": servers.TOKEN, "NEWSAPI_KEY": servers.TOKEN, "QUORUM_WEBHOOK_SECRET": servers.TOKEN}
 
 
 class XSource(servers.XServer):

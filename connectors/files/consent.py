@@ -1,0 +1,147 @@
+"""Decides whether a Python file runs with the user's keys, without them, or not at all.
+
+`admit` decides for the files that a command names, and may ask. `guard_keys` precedes every place that executes a
+file, so code that reaches one by any other way gets no keys unless its digest is trusted.
+"""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from quorum.connectors.environment import WITHHELD, withhold_keys
+from quorum.connectors.files.code import read_code
+from quorum.connectors.files.trust import is_own_folder, is_shared_folder, is_trusted, own_folder, trust
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+
+_vouched: set[Code] = set()
+"""Code that this process has read from the user's folders, or from Quorum's own."""
+_claimed: set[Path] = set()
+"""Folders that become the user's if the current command succeeds."""
+_reported: set[Path] = set()
+
+
+def admit(files: Mapping[Path, Code], key_names: Collection[str] = ()) -> None:
+    """Prepare to run these files. Raises BookError if the user declines.
+
+    For code that is not trusted, ask at a terminal. Without one, withhold all keys, including those in `key_names`.
+    """
+    untrusted = []
+    for path, code in files.items():
+        _vouched.discard(code)  # a notebook's process may outlive the trust
+        if is_trusted(code):
+            continue
+        foreign = [each for each in _parts(path, code) if not _is_own(each.parent)]
+        if foreign and not _can_ask():
+            untrusted.append(path.resolve())
+        else:
+            _ask(foreign, code)
+            vouch_for(code)
+    if untrusted:
+        withhold_keys(key_names)
+        _report(untrusted)
+
+
+def admitted(paths: Iterable[Path]) -> list[Code]:
+    """Read and admit the Python files that a command names. Raises BookError."""
+    files = {path: read_code(path) for path in paths}
+    admit(files)
+    return list(files.values())
+
+
+def vouch_for(code: Code) -> Code:
+    """Let code that is the user's or Quorum's own run with keys in this process, and return it."""
+    _vouched.add(code)
+    return code
+
+
+def gets_keys(code: Code) -> bool:
+    """Return whether code may see the user's keys."""
+    return code in _vouched or is_trusted(code)
+
+
+def guard_keys(code: Code) -> None:
+    """Withhold the keys unless this code may see them. Call it before the code runs here or in a child process."""
+    if not gets_keys(code) and withhold_keys():
+        from logging import getLogger  # noqa: PLC0415 - a replay starts faster without it
+
+        getLogger("quorum.trust").warning("%s runs without your keys until `quorum strategy trust FILE`", code)
+
+
+@contextmanager
+def claiming(folders: Iterable[Path]) -> Iterator[None]:
+    """Treat folders as the user's, and remember that if the block succeeds. Shared folders are left out."""
+    claimed = {each.resolve() for each in folders if not is_shared_folder(each)}
+    _claimed.update(claimed)
+    try:
+        yield
+    finally:
+        _claimed.difference_update(claimed)
+    try:
+        for folder in claimed:
+            own_folder(folder)
+    except BookError as error:  # the command's own work is done
+        sys.stderr.write(f"quorum: {error}\n")
+
+
+class Handover(NamedTuple):
+    """What one of Quorum's own child processes needs to go on as its parent would. Send it through a pipe."""
+
+    withheld: dict[str, str]
+    vouched: set[Code]
+    reported: set[Path]
+
+    @classmethod
+    def of_this_process(cls) -> Handover:
+        """Return the withheld keys, and what has been decided and said about code."""
+        return cls(WITHHELD.copy(), _vouched.copy(), _reported.copy())
+
+    def accept(self) -> None:
+        """Take them over in the child."""
+        WITHHELD.update(self.withheld)
+        _vouched.update(self.vouched)
+        _reported.update(self.reported)
+
+
+def _parts(path: Path, code: Code) -> list[Path]:
+    """Return where a file and the files of its model really are. A pickle is code too."""
+    return [path.resolve(), *(Path(each.path).resolve() for each in code.files or ())]
+
+
+def _is_own(folder: Path) -> bool:
+    return folder in _claimed or is_own_folder(folder)
+
+
+def _can_ask() -> bool:
+    """Return whether a person would see a question. A script that captures our output would wait forever."""
+    return all(each and each.isatty() for each in (sys.stdin, sys.stderr))
+
+
+def _ask(files: list[Path], code: Code) -> None:
+    """Ask once for each folder of these files, and record the trust. Raises BookError unless all answers are yes."""
+    by_folder = {file.parent: file for file in reversed(files)}
+    for folder, file in by_folder.items():
+        what = "this version of the file" if is_shared_folder(folder) else f"the code in {folder}, now and later"
+        sys.stderr.write(f"{file} is a program. It can use your keys and your files.\nTrust {what}? [y/N]: ")
+        sys.stderr.flush()
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            raise BookError(f"{file}: is not trusted, so it was not run; read it, then repeat the command")
+    for folder in by_folder:
+        if is_shared_folder(folder):
+            trust(code)
+        else:
+            own_folder(folder)
+
+
+def _report(files: list[Path]) -> None:
+    """Say once that files run without keys, unless the user has none."""
+    if WITHHELD and not _reported.issuperset(files):
+        _reported.update(files)
+        names = ", ".join(each.name for each in files)
+        command = shlex.join(["quorum", "strategy", "trust", *map(str, files)])
+        sys.stderr.write(f"quorum: untrusted code runs without your keys: {names}; read it, then run `{command}`\n")

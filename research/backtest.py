@@ -172,4 +172,4 @@ def _folder(name: str, *inputs: object) -> Path:
 
 def _warn(sentences: Iterable[str]) -> None:
     for sentence in sentences:
-        warnings.warn(sentence, CaveatWarning, stacklevel=3)
+        warnings.warn(sentence, CaveatWarning, stacklevel=4)  # the caller, beyond `keys_restored`

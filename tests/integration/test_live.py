@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
 from quorum.replay.audit.run import audit
 from quorum.reports.explain.verdict import why_verdict
@@ -37,7 +38,8 @@ def command(kind: type[BookPaused | BookResumed], book: str) -> BookPaused | Boo
 def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     book = write_live_book(tmp_path / "alpha.yaml", "alpha", deadline_s=600)
-    session = Session(kafka, tmp_path)
+    first_is_down = replace(kafka, bootstrap=f"127.0.0.1:1, {kafka.bootstrap}")  # any living address must do
+    session = Session(first_is_down, tmp_path)
     session.books = [tmp_path / "alpha.yaml"]
     try:
         workers = {role: session.start("ops", "worker", role, "--worker", role) for role in ROLES}

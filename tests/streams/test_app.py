@@ -120,3 +120,9 @@ def test_only_a_bug_in_an_agent_logs_a_traceback(error: type[Exception], caplog:
 
     asyncio.run(fail())
     assert bool(caplog.records) == (error is KeyError)
+
+
+def test_the_desk_tries_every_broker_of_the_list() -> None:
+    app: Any = make_app(Kafka(bootstrap="one:1, SSL://two:2,[::1]:3,"), Mock())
+    for transport in (app.transport, app.producer_transport):
+        assert [(url.host, url.port) for url in transport.url] == [("one", 1), ("two", 2), ("::1", 3)]

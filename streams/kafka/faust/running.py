@@ -116,7 +116,7 @@ def make_app(
     getLogger("faust.agents.actor").addFilter(_is_unexplained)
     app = faust.App(
         kafka.name(group),
-        broker=f"aiokafka://{kafka.bootstrap}",
+        broker=[f"aiokafka://{address}" for address in kafka.brokers],
         broker_credentials=_credentials(kafka),
         datadir=data_dir,
         topic_disable_leader=True,
@@ -131,7 +131,7 @@ def make_app(
         producer_acks=-1,
         **settings,
     )
-    app.transport = transport([app.conf.broker_consumer[0]], app)
+    app.transport = transport(app.conf.broker_consumer, app)
     return app
 
 

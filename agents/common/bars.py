@@ -105,15 +105,23 @@ def add_full_bar(g: Forming, at: int, values: Floats, i: int, bar_s: int) -> tup
 def _add_part(
     g: Forming, at: int, length_s: int, values: Floats, i: int, bar_s: int, sessions: Ints
 ) -> tuple[Forming, bool, bool]:
-    """Add a bar of another length. Ignore it if it is repeated, late, in no session, or no whole part of a bar."""
+    """Add a bar of another length. Ignore it if it is repeated, late, in no session, or no whole part of a bar.
+
+    While bars of the book's length arrive, parts only stand by: they close a bar if the next one begins without it.
+    """
     first, high, low, close, volume = values[i, 0], values[i, 1], values[i, 2], values[i, 3], values[i, 4]
     end = float(at + length_s)
     start, period_end = period_of(sessions, at, length_s, bar_s)
-    if g.feed > FROM_SHORTER_BARS or bar_s % length_s or at < g.done_until or not period_end:
+    if FROM_SHORTER_BARS < g.feed < FROM_BARS or bar_s % length_s or at < g.done_until or not period_end:
+        return g, False, False
+    begins_full_bar = (at == start or len(sessions) > 0) and (start - int(g.done_until)) % bar_s == 0
+    if g.feed == FROM_BARS and not g.is_open and not begins_full_bar:
         return g, False, False
     is_later, is_last = g.is_open != 0.0 and start > g.time, end >= period_end
     if g.is_open and not is_later:
         first, high, low, volume = g.open, max(g.high, high), min(g.low, low), g.volume + volume
+    if g.feed == FROM_BARS and not is_later:
+        return Forming(first, high, low, close, volume, float(start), 1.0, g.done_until, FROM_BARS), False, False
     latest = Forming(first, high, low, close, volume, float(start), 0.0 if is_last else 1.0, end, FROM_SHORTER_BARS)
     return latest, is_later, is_last
 

@@ -158,7 +158,7 @@ def mixed_lengths(bars: Iterable[tuple[str, int]]) -> Iterator[str]:
     for key, of_key in sorted(lengths.items()):
         if len(of_key) > 1:
             listed = " and ".join(f"{length // NS_PER_S:,} s" for length in sorted(of_key))
-            yield f"{key} has bars of {listed}: a book's indicators use only those of features.bar_s, its fills use all"
+            yield f"{key} has bars of {listed}: indicators use those of features.bar_s, and orders meet the shortest"
 
 
 def describe_gaps(gaps: Gaps) -> str:

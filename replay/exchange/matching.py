@@ -160,7 +160,8 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
         is_marketable = phase == "open" and (first < 0.0 or moment.kind == QUOTE)
     if order.may_take and (is_marketable or moment.sides):
         return None if moment.sides and moment.is_coarse else Hit(end, phase)  # only a quote shows what it can take
-    is_reached = last < 0.0 or (order.ahead is not None and (moment.is_coarse or moment.values[0] < moment.values[1]))
+    is_queued = order.ahead is not None and bool(moment.sides)
+    is_reached = last < 0.0 or (is_queued and (moment.is_coarse or moment.values[0] < moment.values[1]))
     return Hit(gap_price if phase == "open" else level, phase, "maker") if is_reached else None
 
 

@@ -11,8 +11,8 @@ from typing import Literal
 import msgspec
 
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.frame import BAR, QUOTE, Frame
-from quorum.replay.exchange.state import DEPTH, Moment, Seen
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.replay.exchange.state import Moment, Seen, is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.market import sides_of
 
@@ -36,11 +36,15 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
 
     A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
     such as February or the day on which clocks go forward, starts when the one before it closed. With a
-    calendar, a bar lasts as long as its sessions do, and a row that lies in none returns None.
+    calendar, a bar lasts as long as its sessions do.
+
+    Returns None if orders do not meet the row: it lies in no session, or is a bar that finer rows cover.
     """
     kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
     starts_at = last_at = occurred_at
+    if kind == BAR and is_covered(seen, index, frame.number.item(row), int(values[5])):
+        return None
     if calendar and kind != BAR and calendar.opens_at(occurred_at) > occurred_at:
         return None
     if calendar and kind == BAR:
@@ -59,11 +63,11 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         may_gap = not calendar or seen.last_at.item(index) != starts_at or not calendar.closes_at(starts_at - 1)
     else:
         may_gap = calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at
-    source, before = seen.source.item(index), seen.last_price.item(index)
-    if source == DEPTH or (frame.depth is not None and frame.depth[row]):
+    is_coarse, before = kind == TRADE and is_quoted(seen, index, occurred_at), seen.last_price.item(index)
+    sides: tuple[dict[float, float], ...] = ()
+    if (kind == QUOTE or is_coarse) and (seen.has_depth[index] or (frame.depth is not None and frame.depth[row])):
         sides = sides_of((*values[:4], *frame.depth_of(row)) if kind == QUOTE else ())
-        return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < QUOTE, may_gap, sides, before)
-    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < source, may_gap, (), before)
+    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, sides, before)
 
 
 def next_bar(seen: Seen, index: int, calendar: Calendar | None) -> tuple[int, int]:

@@ -278,7 +278,7 @@ class SimulatedExchange:
         if listing.held.taken and moment.kind == QUOTE:
             release(listing.held, moment)
         before, cost = listing.held.quantity, listing.held.cost
-        events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
+        events = listing.pass_row(moment)
         if listing.held.withdrawn:
             listing.count_avoided(moment)
         if events and self._carry.is_on:

@@ -12,16 +12,18 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.frame import BAR, QUOTE, Columns, Frame
-from quorum.agents.common.kernels import Specialized, in_place
+from quorum.agents.common.bars import price_of
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Columns, Frame
+from quorum.agents.common.kernels import Specialized, in_place, inlined
 from quorum.agents.common.money import ZERO, add, subtract
 from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 
-DEPTH = QUOTE + 1
-"""The most detailed kind of row: a quote with depth."""
+QUOTE_TIMEOUT_NS = NS_PER_MIN
+"""Once trades have gone on for longer than this without a quote, orders fill at trades."""
 
 
 class Moment(msgspec.Struct, frozen=True, gc=False):
@@ -34,12 +36,12 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     occurred_at: int
     observed_at: int
     is_coarse: bool
-    """Whether its instrument has had a more detailed kind of row."""
+    """Whether it is a trade of an instrument that has quotes."""
     may_gap: bool
     """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar that no
     calendar shows to follow the last one without a break."""
     sides: tuple[dict[float, float], ...] = ()
-    """Empty until its instrument has had depth. From then on the bids and the asks, of which only a quote has any."""
+    """The bids and the asks, of which only a quote has any. Empty unless its instrument has quotes with depth."""
     price_before: float = 0.0
     """The last price before it; 0 if there is none."""
 
@@ -171,10 +173,10 @@ class Held(Position, kw_only=True):
 
 
 class Seen(NamedTuple):
-    """What the rows so far have shown of each instrument."""
+    """What the rows so far have shown of each instrument. Bars that finer rows cover do not count."""
 
     source: np.ndarray
-    """int64: the most detailed kind of row seen, in the order bars, trades, quotes, DEPTH."""
+    """int64: the kind of row at which market orders fill now."""
     last_price: np.ndarray
     """float64: 0 if there is none yet."""
     last_at: np.ndarray
@@ -183,6 +185,10 @@ class Seen(NamedTuple):
     """int64: end of the next bar, if it follows the last one without a gap."""
     last_bar: np.ndarray = np.empty((0, 3))
     """float64[instruments, 3]: open, high and low of the last row, if that is a bar."""
+    unquoted_since: np.ndarray = np.empty(0, np.int64)
+    """int64: time of the first trade after the last quote; 0 if there is none."""
+    has_depth: np.ndarray = np.empty(0, np.int64)
+    """int64: 1 once a quote has had depth."""
 
 
 class ExchangeState(msgspec.Struct):
@@ -226,8 +232,9 @@ class ExchangeState(msgspec.Struct):
 
 def empty_state(instruments: Sequence[str]) -> ExchangeState:
     """Return the state of a venue without positions and orders."""
-    source, last_at, next_at = np.zeros((3, len(instruments)), np.int64)
-    seen = Seen(source, np.zeros(len(instruments)), last_at, next_at, np.zeros((len(instruments), 3)))
+    count = len(instruments)
+    source, last_at, next_at, unquoted_since, has_depth = np.zeros((5, count), np.int64)
+    seen = Seen(source, np.zeros(count), last_at, next_at, np.zeros((count, 3)), unquoted_since, has_depth)
     return ExchangeState(tuple(instruments), [Held() for _ in instruments], seen)
 
 
@@ -254,7 +261,7 @@ class Tape:
             self._see.call(self._frame.columns, self._lo, self._hi, self._seen, self._latest)
             if self._frame.depth is not None:
                 rows = self._lo + np.flatnonzero(self._frame.depth[self._lo : self._hi])
-                self._seen.source[self._frame.instrument[rows]] = DEPTH
+                self._seen.has_depth[self._frame.instrument[rows]] = 1
             self._lo = self._hi
         return self._seen
 
@@ -264,28 +271,41 @@ class Tape:
         return int(self._latest.item())
 
 
+@inlined
+def is_covered(seen: Seen, i: int, opened_at: int, length_ns: int) -> bool:
+    """Return whether ticks or shorter bars have shown prices of instrument `i` since a bar opened.
+
+    Orders have met those prices, so they must not meet the bar as well.
+    """
+    last_at = seen.last_at[i]
+    if seen.source[i] != BAR:
+        return bool(last_at >= opened_at)
+    return bool(last_at > opened_at and seen.next_at[i] - last_at < length_ns)
+
+
+@inlined
+def is_quoted(seen: Seen, i: int, traded_at: int) -> bool:
+    """Return whether instrument `i` still has quotes at the time of a trade."""
+    since = seen.unquoted_since[i]
+    return bool(seen.source[i] == QUOTE and (since == 0 or traded_at - since <= QUOTE_TIMEOUT_NS))
+
+
 @in_place
 def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> None:
     """Update `seen` with rows [lo, hi), and keep the maximum of its `last_at` in `latest`."""
-    kind, instrument, _, occurred_at, _, values = frame
-    source, last_price, last_at, next_at, last_bar = seen
-    row = lo
-    while row < hi:
-        i = instrument[row]
-        finest = source[i]
-        while row < hi and instrument[row] == i:
-            finest = max(finest, kind[row])
-            row += 1
-        source[i], last = finest, row - 1
-        goes_back = occurred_at[last] < last_at[i] == latest[0]
-        last_at[i] = next_at[i] = occurred_at[last]
-        latest[0] = max(last_at) if goes_back else max(latest[0], last_at[i])
+    kind, instrument, number, occurred_at, _, values = frame
+    source, last_price, last_at, next_at, last_bar, unquoted_since, _ = seen
+    for row in range(lo, hi):
+        i, at = instrument[row], occurred_at[row]
+        length_ns = int(values[row, 5]) if kind[row] == BAR else 0
+        if kind[row] == BAR and is_covered(seen, i, number[row], length_ns):
+            continue
+        if kind[row] != TRADE or not is_quoted(seen, i, at):
+            source[i], unquoted_since[i] = kind[row], 0
+        elif unquoted_since[i] == 0:
+            unquoted_since[i] = at
+        goes_back = at < last_at[i] == latest[0]
+        last_price[i], last_at[i], next_at[i] = price_of(kind[row], values, row), at, at + length_ns
+        latest[0] = max(last_at) if goes_back else max(latest[0], at)
         for column in range(3):
-            last_bar[i, column] = values[last, column]
-        if kind[last] == BAR:
-            last_price[i] = values[last, 3]
-            next_at[i] += int(values[last, 5])
-        elif kind[last] == QUOTE:
-            last_price[i] = (values[last, 0] + values[last, 1]) / 2.0
-        else:
-            last_price[i] = values[last, 0]
+            last_bar[i, column] = values[row, column]

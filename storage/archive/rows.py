@@ -1,5 +1,6 @@
-"""Market events as columns, and their total order: by observed_at, ticks before bars, instrument, number and kind.
+"""Market events as columns, and their total order.
 
+Rows are ordered by `observed_at`, ticks before bars, instrument, the length of a bar, number and kind.
 Sources read rows, the merge sorts them, and a frame is a slice of them.
 """
 
@@ -109,12 +110,13 @@ def series_code(kind: IntOrInts, instrument: IntOrInts, interval_ns: IntOrInts) 
 
 
 def _keys(rows: Rows) -> Iterator[Ints]:
-    """Yield the sort keys. With the same number, trades precede quotes, and short bars long ones."""
+    """Yield the sort keys. A long bar follows its last part. With the same number, trades precede quotes."""
     yield rows.observed_at
     is_bar = rows.kind == BAR
     yield is_bar * MAX_INSTRUMENTS + rows.instrument
+    yield np.where(is_bar, rows.values[:, 5], 0.0).astype(np.int64)
     yield rows.number
-    yield np.where(is_bar, rows.values[:, 5].astype(np.int64), rows.kind)
+    yield rows.kind
 
 
 def _is_in_order(rows: Rows) -> bool:

@@ -32,6 +32,7 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.archive.actions import Actions
 from quorum.storage.archive.ahead import prefetch
+from quorum.storage.archive.coarse_bars import CoarseBarFilter
 from quorum.storage.archive.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
 from quorum.storage.archive.listing import ALWAYS
 from quorum.storage.archive.locate import Root, file_sequences, find_files, journal_files, root_of
@@ -151,11 +152,11 @@ class Archive:
         dedup = Deduplicator(
             tuple(each.id for each in self._book.instruments), of_lake=any(file.of_lake for file in self.files)
         )
-        read = 0
+        read, coarse_bars = 0, CoarseBarFilter(self._book)
         has_ticks = any(file.kind != "bars" for file in self._market_files())
         # Bars are read fast enough by one thread. With two, the allocator keeps up to 30 MB more.
         with ThreadPoolExecutor(2 if has_ticks else 1, "archive") as pool:
-            for merged in dedup.read(lambda: merge(self._streams(pool))):
+            for merged in map(coarse_bars.apply, dedup.read(lambda: merge(self._streams(pool)))):
                 read += len(merged)
                 if read >= SAMPLE_ROWS and len(merged):
                     jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))

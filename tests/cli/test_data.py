@@ -41,7 +41,7 @@ def test_data_check_reports_outlier_prices_and_mixed_bar_lengths(tmp_path: Path)
     assert "No faults found" not in quorum("data", "check", tmp_path).out
     write(tmp_path, "bars", table("bars", [hour]), "hours")
     out = quorum("data", "check", tmp_path).out
-    assert f"{BTC} has bars of 60 s and 3,600 s: a book's indicators use only those of features.bar_s" in out
+    assert f"{BTC} has bars of 60 s and 3,600 s: indicators use those of features.bar_s" in out
     assert "Found: single bars far from their neighbors 1." in out
 
 

@@ -136,7 +136,7 @@ def test_market_orders_fill_at_the_next_available_price(scene: Scene) -> None:
         "a longer bar that began before the order arrived is not its arrival again",
         [bar(0, FLAT), bar(1, "99 99 96 99"), LONG_BAR, bar(3, "97 97 97 97")],
         [(60, order("a", "buy", limit="98"))],
-        ["a filled 1 @ 98 as maker at 180s"],
+        ["a filled 1 @ 97 as maker at 180s"],  # at the open of the next short bar
         SLOW,
     ),
     Scene(

@@ -11,6 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.connectors.archive.folders import SCHEMAS, write
@@ -184,8 +185,8 @@ def test_rejects_different_rows_with_the_same_id(tmp_path: Path) -> None:
 def test_bars_of_different_intervals_are_not_duplicates(tmp_path: Path) -> None:
     long = bar(BTC, 0, occurred_at=DAY + 5 * NS_PER_MIN, observed_at=DAY + 5 * NS_PER_MIN)
     archive(tmp_path, bars=[*(bar(BTC, minute) for minute in range(5)), (*long[:-1], 5 * NS_PER_MIN)])
-    rows = sequence(open_archive(tmp_path, book(BTC)))
-    assert [row[-1] for row in rows[-2:]] == [5 * NS_PER_MIN, NS_PER_MIN]
+    rows = sequence(open_archive(tmp_path, replace(book(BTC), features=replace(book(BTC).features, bar_s=300))))
+    assert [row[-1] for row in rows[-2:]] == [NS_PER_MIN, 5 * NS_PER_MIN]
 
 
 BAD_ROWS: list[tuple[str, Row, str]] = [

@@ -34,7 +34,8 @@ from quorum.storage.archive.sources import open_archive
 from tests.replay.venue import COIN, book_of, order, send
 
 HERE, RECORDING = Path(__file__).parent, REAL_DATA / "ticks/binance_usdm_btcusdt_20240808.raw.gz"
-BOOK = book_of((Instrument(id=COIN, lot_size=Decimal("0.001"), tick_size=Decimal("0.1")),))
+TICK = Decimal("0.1")
+BOOK = book_of((Instrument(id=COIN, lot_size=Decimal("0.001"), tick_size=TICK),))
 KINDS = {
     "market, 0.1 BTC": (0.1, None),
     "market, 5 BTC": (5.0, None),
@@ -106,7 +107,7 @@ def reason(frame: Frame, sent: Order, fills: list[OrderFilled], theirs: Result, 
         if ours[:2] == other[:2] and (ours.at == other.at if rested else ours.size == other.size):
             return why
     if not sent.limit:
-        reach = (100 - (side > 0)) * BOOK.instruments[0].tick_size  # a buy counts the best price as a tick
+        reach = (100 - (side > 0)) * TICK  # a buy counts the best price as a tick
         near = [each for each in fills if abs(each.price - fills[0].price) <= reach]
         return "100 ticks" if result_of(near)[:3] == later[:3] else UNEXPLAINED
     if ours.filled >= later.filled and ours.at <= later.at:

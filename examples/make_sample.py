@@ -11,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
+from quorum.agents.common.money import CENT
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.replay.synthetic.market import daily_bars, joined
 from quorum.storage.book.fitting import Fitted, Traded
@@ -23,7 +24,7 @@ SCHEMA = "../docs/book.schema.json"
 BOOKS = {
     "btc.yaml": book_yaml(
         "btc",
-        Fitted((Traded(BTC, shortable=True),)),
+        Fitted((Traded(BTC, tick_size=CENT, shortable=True),)),
         "consensus",
         "archive",
         file="examples/btc.yaml",
@@ -32,7 +33,7 @@ BOOKS = {
     ),
     "pair.yaml": book_yaml(
         "pair",
-        Fitted((Traded(BTC, shortable=True), Traded(ETH, shortable=True))),
+        Fitted((Traded(BTC, tick_size=CENT, shortable=True), Traded(ETH, tick_size=CENT, shortable=True))),
         "advisory",
         "archive",
         file="examples/pair.yaml",

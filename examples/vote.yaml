@@ -3,7 +3,7 @@
 
 name: vote
 archive: archive
-instruments: [{id: BTC/USD@synthetic, shortable: false}]
+instruments: [{id: BTC/USD@synthetic, tick_size: 0.01, shortable: false}]
 text: {keys: [BTC]}
 
 models:

@@ -17,7 +17,7 @@ TIMES = "\N{MULTIPLICATION SIGN}"
 NARROW = "\N{NARROW NO-BREAK SPACE}"
 
 Number = float | Decimal | None
-Unit = Literal["%", "ratio", "days", "money", "count", "s", "x"]
+Unit = Literal["%", "bps", "ratio", "days", "money", "count", "s", "x"]
 
 
 def number(value: Number, decimals: int = 2) -> str:
@@ -101,7 +101,7 @@ def measured(value: float | None, unit: Unit) -> str:
         return days(value)
     if unit == "s":
         return span(value * NS_PER_S)
-    suffix = {"%": f"{NARROW}%", "x": f"{NARROW}{TIMES}"}.get(unit, "")
+    suffix = {"%": f"{NARROW}%", "bps": f"{NARROW}bps", "x": f"{NARROW}{TIMES}"}.get(unit, "")
     return number(value, 0 if unit == "count" else 2) + suffix
 
 

@@ -1,8 +1,8 @@
 """A sweep's shortcut for plain books: compiled loops find the core's fills and equity, without any event.
 
-A book is plain if it follows a rule on the bars of one spot instrument with market orders, and leaves every setting
-outside `KNOWN` at its default. The shortcut models no limit. Where one might act, a number might overflow, or a float
-cannot decide a rounding, it gives up, and the core replays that book.
+A book is plain if it follows a rule on the bars of one spot instrument with market orders, states a tick size, and
+leaves every setting outside `KNOWN` at its default. The shortcut models no limit. Where one might act, a number might
+overflow, or a float cannot decide a rounding, it gives up, and the core replays that book.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from fractions import Fraction
 from math import lcm
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 import msgspec
 import numpy as np
@@ -149,12 +149,17 @@ def is_plain(book: Book) -> bool:
     opening_ns = min(OPENING_SHARE * book.features.bar_s * NS_PER_S, LONGEST_OPENING_NS)
     return (
         len(book.instruments) == 1
+        and book.instruments[0].tick_size is not None
         and book.strategy.mode == "advisory"
         and not (book.asked or book.has_portfolio)
         and book.venue.latency_ms * NS_PER_MS < opening_ns
         and book.venue.taker_bps >= 0
         and all(map(_has_only, parts, KNOWN.values()))
     )
+
+
+def _tick_of(plain_book: Book) -> Decimal:
+    return cast("Decimal", plain_book.instruments[0].tick_size)
 
 
 def _has_only(section: msgspec.Struct, names: str) -> bool:
@@ -182,7 +187,7 @@ class Shortcut:
         """Return what the new desk of a plain book would do, or None if only the core knows. The desk is used up."""
         book, (lowest, highest) = desk.book, self._range
         instrument, (terms, scale) = book.instruments[0], _terms(book)
-        tick, lot = float(instrument.tick_size), float(instrument.lot_size)
+        tick, lot = float(_tick_of(book)), float(instrument.lot_size)
         is_in_range = tick < lowest and max(highest / tick, *terms) < MAX_UNITS
         if self._bar_ns != book.features.bar_s * NS_PER_S or not is_in_range or not self._ask_rule(desk):
             return None
@@ -199,7 +204,7 @@ class Shortcut:
             return None
         at, has_filled = self._times[following], before != reached
         opens, ends = has_filled & (reached != 0), has_filled & (before != 0)
-        costs = _floats(accounts[1:, 1][opens], instrument.lot_size) * _floats(fills[opens], instrument.tick_size)
+        costs = _floats(accounts[1:, 1][opens], instrument.lot_size) * _floats(fills[opens], _tick_of(book))
         holdings = Holdings(Scratch())
         holdings.since.extend(at[opens].tobytes())
         holdings.cost.extend(costs.tobytes())
@@ -248,7 +253,7 @@ class Shortcut:
 
     def _fill_prices(self, book: Book, rows: Ints, buys: Ints) -> Ints:
         """Return the prices, in ticks, of market orders at the opens of these rows. Each is worked out once."""
-        costs, tick = Costs(book.venue, book.instruments[0]), book.instruments[0].tick_size
+        costs, tick = Costs(book.venue, book.instruments[0]), _tick_of(book)
         if (key := (tick, book.venue.slippage_bps)) not in self._fills:
             self._fills = {key: np.zeros((2, len(self._times)), np.int64)}
         known = self._fills[key]
@@ -283,7 +288,7 @@ def _terms(book: Book) -> tuple[Terms, int]:
     """Return a book's terms, and how many of their units of money make one of its currency."""
     instrument, risk, cash, step = book.instruments[0], book.risk, Fraction(book.cash), Fraction(FEE_STEP)
     lot = Fraction(instrument.lot_size)
-    tick_value = lot * Fraction(instrument.tick_size) * Fraction(instrument.multiplier)
+    tick_value = lot * Fraction(_tick_of(book)) * Fraction(instrument.multiplier)
     fee = tick_value * Fraction(exact(book.venue.taker_bps)) / 10_000 / step
     scale = lcm(cash.denominator, tick_value.denominator, step.denominator)
     terms = Terms(

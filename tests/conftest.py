@@ -88,6 +88,12 @@ def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
     os.environ["QUORUM_TRIAL_LOG"] = str(tmp_path_factory.mktemp("trials") / "session")
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _no_keys_of_earlier_modules() -> None:
+    for name in keys_in(os.environ):
+        del os.environ[name]
+
+
 @pytest.fixture(autouse=True)
 def _state_of_the_test() -> Iterator[None]:
     """Start each test with no code trusted and no trial logged."""

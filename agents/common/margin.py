@@ -20,6 +20,7 @@ from quorum.agents.common.money import (
     magnitude,
     multiply,
     percent_of,
+    price_step,
     subtract,
 )
 from quorum.schemas.book.instrument import Instrument
@@ -96,9 +97,8 @@ def liquidation_price(holding: Holding, cash: Decimal, holdings: Sequence[Holdin
     if holding.instrument.kind == "spot":
         return None
     price, is_long = price_after(holding, cushion(holding, cash, holdings)), holding.quantity > ZERO
+    tick = price_step(price, holding.instrument.tick_size)
     if price <= ZERO and holding.instrument.kind == "future":
-        level = level_on_tick(magnitude(price), holding.instrument.tick_size, -1 if is_long else 1)
+        level = level_on_tick(magnitude(price), tick, -1 if is_long else 1)
         return level and level.copy_negate()
-    return (
-        None if is_long and price <= ZERO else level_on_tick(price, holding.instrument.tick_size, 1 if is_long else -1)
-    )
+    return None if is_long and price <= ZERO else level_on_tick(price, tick, 1 if is_long else -1)

@@ -16,6 +16,9 @@ ZERO = Decimal(0)
 ONE = Decimal(1)
 CENT = Decimal("0.01")
 COST_STEP = Decimal("1E-10")
+PRICE_DIGITS = 12
+"""Significant digits of a fill's price without a tick size. More would leave too few for an exact notional."""
+FINEST_TICK = Decimal("1E-18")
 _HUNDRED = Decimal(100)
 _nearest, _cut, _shown = CONTEXT.to_integral_value, _CUTTING.to_integral_value, _SHOWN.normalize
 _normalize = Context(prec=34, rounding=ROUND_HALF_EVEN, Emax=33, clamp=1).normalize
@@ -54,8 +57,14 @@ def to_step(value: Decimal, step: Decimal) -> Decimal:
     return multiply(_nearest(divide(value, step)), step)
 
 
-def to_tick(price: Decimal, tick: Decimal) -> Decimal:
+def price_step(price: Decimal, tick: Decimal | None) -> Decimal:
+    """Return the tick size or, if there is none, the last of a price's `PRICE_DIGITS` digits."""
+    return tick or max(CONTEXT.scaleb(ONE, price.adjusted() + 1 - PRICE_DIGITS), FINEST_TICK)
+
+
+def to_tick(price: Decimal, tick: Decimal | None) -> Decimal:
     """Round a price or a distance to the nearest tick, at least one."""
+    tick = tick or price_step(price, None)
     return to_step(price, tick) if price > tick else tick
 
 
@@ -79,7 +88,7 @@ def percent_of(value: Decimal, percent: Decimal) -> Decimal:
     return divide(multiply(value, percent), _HUNDRED)
 
 
-def distance_of(price: Decimal, pct: Decimal, tick: Decimal) -> Decimal:
+def distance_of(price: Decimal, pct: Decimal, tick: Decimal | None) -> Decimal:
     """Return `pct` percent of a price as a distance: at the nearest tick, and at least one."""
     return to_tick(percent_of(magnitude(price), pct), tick)
 
@@ -94,14 +103,19 @@ def total(amounts: Iterable[Decimal]) -> Decimal:
     return reduce(add, amounts, ZERO)
 
 
-def level_on_tick(price: Decimal | None, tick: Decimal, side: int) -> Decimal | None:
-    """Round a price level to a tick, away from the market, which is below it (side 1) or above it (-1)."""
+def level_on_tick(price: Decimal | None, tick: Decimal | None, side: int) -> Decimal | None:
+    """Round a price level to a tick, away from the market, which is below it (side 1) or above it (-1).
+
+    Without a tick size, it keeps the digits of a float, so a stop at an earlier low is touched by an equal low.
+    """
     if price is None:
         return None
+    if tick is None:
+        return plain(max(exact(float(price)), FINEST_TICK))
     level = floor_to_step(price, tick)
     return plain(max(level if side < 0 or level == price else add(level, tick), tick))
 
 
-def distance_on_tick(price: Decimal | None, tick: Decimal) -> Decimal | None:
+def distance_on_tick(price: Decimal | None, tick: Decimal | None) -> Decimal | None:
     """Round a distance to the nearest tick, at least one."""
     return None if price is None else plain(to_tick(price, tick))

@@ -63,13 +63,13 @@ class Levels(msgspec.Struct, frozen=True, gc=False):
     percent: Decimal | None = None
     """Set if the distance is a share of the first fill's price, until that is known."""
 
-    def on_tick(self, tick: Decimal, side: int) -> Levels:
+    def on_tick(self, tick: Decimal | None, side: int) -> Levels:
         """Return the levels rounded to another tick size. The market is below the price (side 1) or above it (-1)."""
         return Levels(
             level_on_tick(self.price, tick, side), distance_on_tick(self.distance, tick), self.kind, self.percent
         )
 
-    def from_fill(self, price: Decimal, tick: Decimal) -> Levels:
+    def from_fill(self, price: Decimal, tick: Decimal | None) -> Levels:
         """Return the levels of an entry whose first fill has this price."""
         return Levels(None, plain(distance_of(price, self.percent, tick))) if self.percent else self
 

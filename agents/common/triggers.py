@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import COST_STEP, ZERO, add, distance_of, plain, subtract
+from quorum.agents.common.money import ZERO, add, distance_of, plain, subtract
 from quorum.schemas.events.execution import OrderRequested
 
 
@@ -21,9 +21,9 @@ def has_reached(order: OrderRequested, level: Decimal, price: Decimal) -> bool:
 def level_of(order: OrderRequested, first_price: Decimal | None, tick: Decimal | None) -> Decimal | None:
     """Return an order's trigger, or else its limit. `first_price` is the first fill of the entry that it protects.
 
-    `tick` is None for an instrument that has left the book.
+    `tick` is None for an instrument without a tick size.
     """
     if first_price is None or not order.counts_from_fill:
         return order.trigger_price or order.limit_price
-    distance = order.trigger_distance or distance_of(first_price, order.trigger_pct or ZERO, tick or COST_STEP)
+    distance = order.trigger_distance or distance_of(first_price, order.trigger_pct or ZERO, tick)
     return plain((add if waits_above(order) else subtract)(first_price, distance))

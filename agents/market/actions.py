@@ -85,7 +85,7 @@ def _applied(market: Market, event: ActionTaken, k: int, *, is_late: bool) -> Ac
         price=plain(exact(float(price))),
         factor=float(divide(price, last)) if last else old / new,
         lot_size=plain(instrument.lot_size),
-        tick_size=plain(instrument.tick_size),
+        tick_size=instrument.tick_size and plain(instrument.tick_size),
         new_shares=new,
         old_shares=old,
     )

@@ -19,6 +19,7 @@ from quorum.agents.common.frame import BAR
 from quorum.agents.common.margin import Holding, available, cushion, largest_entry, price_after
 from quorum.agents.common.money import (
     COST_STEP,
+    FINEST_TICK,
     ONE,
     ZERO,
     add,
@@ -32,6 +33,7 @@ from quorum.agents.common.money import (
     multiply,
     percent_of,
     plain,
+    price_step,
     subtract,
     to_cent,
     to_step,
@@ -334,7 +336,8 @@ def old_position(entry: Entry) -> Reading | None:
 
 def tick(entry: Entry) -> Reading:
     """Compare the price with one tick."""
-    return Reading(entry.price >= entry.instrument.tick_size, entry.instrument.tick_size, entry.price)
+    least = entry.instrument.tick_size or FINEST_TICK
+    return Reading(entry.price >= least, least, entry.price)
 
 
 def price_age(entry: Entry) -> Reading:
@@ -475,7 +478,7 @@ def stop_distance(entry: Entry) -> Reading | None:
     """Fail if a long entry's stop would lie at or below zero, where it protects nothing."""
     if entry.side < 0 or not entry.terms.stop_distance:
         return None
-    tick = entry.instrument.tick_size
+    tick = price_step(entry.price, entry.instrument.tick_size)
     price = floor_to_step(exact(expected_fill(entry.terms, entry.price, 1)), tick)
     distance = to_tick(_decimal(entry.terms.stop_distance), tick)
     return None if distance < price else Reading(passed=False, limit_value=figure(price), value=figure(distance))
@@ -508,7 +511,7 @@ def reward_to_risk(entry: Entry) -> Reading | None:
     reward = _away(price, terms.target_price, terms.target_distance, entry.side)
     if risk <= ZERO or reward <= ZERO:
         return Reading(not least, figure(least), "no stop" if risk <= ZERO else "no target")
-    ratio, tick = figure(divide(reward, risk)), entry.instrument.tick_size
+    ratio, tick = figure(divide(reward, risk)), price_step(price, entry.instrument.tick_size)
     # a confirmed entry's levels have been rounded to ticks, which must not fail what passed as a proposal
     is_rounded = isinstance(terms, Sizing) and add(reward, tick) > multiply(least, subtract(risk, tick))
     return Reading(is_rounded or Decimal(ratio) >= least, figure(least), ratio)

@@ -224,7 +224,7 @@ def _unmeasured(view: View, sizing: Sizing, bars_needed: int, move: float) -> De
     bars = view.bars(sizing.index)
     if bars < bars_needed:
         return Denial("volatility is not measured yet", "closed bars", str(bars_needed), str(bars))
-    tick = float(view.book.instruments[sizing.index].tick_size)
+    tick = float(view.book.instruments[sizing.index].tick_size or 0)
     least = max(LEAST_MOVE_TICKS * tick, MIN_DISTANCE * float(sizing.price))
     return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
 

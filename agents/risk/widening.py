@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.money import ZERO, exact, figure, magnitude, multiply, percent_of
+from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure, magnitude, multiply, percent_of
 from quorum.agents.common.rejections import Denial
 from quorum.agents.common.sizing import Sizing
 from quorum.agents.risk.agent import Risk
@@ -34,7 +34,7 @@ def _broken_limit(risk: Risk, event: StopProposed) -> Denial | None:
     """Judge the position as an entry at its average price."""
     view, limits, k, now = risk.view, risk.state.limits, risk.index_of[event.instrument], event.observed_at
     position, instrument = view.strategy.exits.positions[event.key], risk.book.instruments[k].at(now)
-    price = max(view.entry_price(position), instrument.tick_size)
+    price = max(view.entry_price(position), instrument.tick_size or FINEST_TICK)
     unit, equity = view.unit(k, price), max(view.equity(), ZERO)
     terms = Sizing(
         proposal=event.id,

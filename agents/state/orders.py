@@ -45,7 +45,7 @@ class Schedule(msgspec.Struct, kw_only=True):
         """Quantity that has not filled, whether it was sent or not."""
         return max(subtract(self.terms.quantity, self.filled), ZERO)
 
-    def book(self, fill: OrderFilled, tick: Decimal) -> None:
+    def book(self, fill: OrderFilled, tick: Decimal | None) -> None:
         """Count a fill. The first fixes stop and target, so that all parts of the position close together."""
         terms, side = self.terms, SIGN[self.terms.side]
         if not self.filled:
@@ -57,7 +57,7 @@ class Schedule(msgspec.Struct, kw_only=True):
         self.paid = add(self.paid, multiply(fill.quantity, fill.price))
 
 
-def _level(start: Decimal, levels: Levels, side: int, tick: Decimal) -> Decimal | None:
+def _level(start: Decimal, levels: Levels, side: int, tick: Decimal | None) -> Decimal | None:
     """Return the price at a distance above (side 1) or below (-1) `start`, or None if there is no such price."""
     distance = levels.from_fill(start, tick).distance
     level = add(start, multiply(distance, side)) if distance else ZERO

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ema_side
 from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
-from quorum.agents.common.money import plain
+from quorum.agents.common.money import FINEST_TICK, plain
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
 from quorum.agents.common.snapshot import NEVER, Reindex
@@ -183,7 +183,8 @@ class Strategy(Agent[StrategyState]):
         settings, instrument = self.book.strategy, self.book.instruments[k]
         vote, row = self.state.votes.get(instrument.id), self.view.market.rows[k]
         backing = vote if vote is not None and side and SIDES[vote.action] == side else None
-        price, atr = row.item(PRICE) or float(instrument.tick_size), row.item(ATR)  # a fill may precede any price
+        price = row.item(PRICE) or float(instrument.tick_size or FINEST_TICK)  # a fill may precede any price
+        atr = row.item(ATR)
         draft = TradeProposed(
             id="",
             key=instrument.id,
@@ -229,7 +230,8 @@ class Strategy(Agent[StrategyState]):
 
         The book's `own` distance counts only if it has no stop. No level lies below one tick.
         """
-        position, ladder, tick = carried.position, self.state.ladders.of[k], float(self.book.instruments[k].tick_size)
+        position, ladder = carried.position, self.state.ladders.of[k]
+        tick = float(self.book.instruments[k].tick_size or FINEST_TICK)
         side, newer = position.side, ladder.new_levels or _NO_TERMS
         stop = max(float(position.stop), side * newer.stop if newer.stop > 0.0 else -inf)
         target = newer.target or (max(float(position.target_price), tick) if position.target_price else 0.0)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
-from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
+from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, price_step, to_tick
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, SEEN_KIND
@@ -81,7 +81,8 @@ def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
     moves = [move for setting, value in exits for move in _FUNCTIONS[setting](current, value) if allowed[type(move)]]
     if percent := current.position.trail_pct:  # only ticks come often enough to flood a venue
         has_bars = strategy.view.market.seen.item(current.position.index, SEEN_KIND) == BAR
-        moves += trail_by_percent(current, percent, current.instrument.tick_size if has_bars else None)
+        tick = price_step(current.price, current.instrument.tick_size)
+        moves += trail_by_percent(current, percent, tick if has_bars else None)
     return [move for move in moves if not isinstance(move, Reduce) or move.profit_atr or move.keep < current.quantity]
 
 
@@ -188,7 +189,8 @@ def set_levels(strategy: Strategy, cause: Event, position: ManagedPosition, leve
     with localcontext(CONTEXT):
         current = describe(strategy, cause, position)
         tick, key = current.instrument.tick_size, current.instrument.id
-        entry = round(strategy.view.entry_price(position) / tick, 6) * tick
+        average = strategy.view.entry_price(position)
+        entry = round(average / tick, 6) * tick if tick else average
 
         def level(price: float, percent: float, way: int) -> Decimal | None:
             found = entry + way * distance_of(entry, exact(percent), tick) if percent else exact(price)
@@ -336,7 +338,7 @@ def _note_entry(strategy: Strategy, position: ManagedPosition, fill: OrderFilled
 def _measured_atr(strategy: Strategy, index: int) -> Decimal:
     """Return the ATR, or 0 if it rests on too few bars or the price stands still."""
     row = strategy.view.market.rows[strategy.view.leads[index]]
-    tick = float(strategy.book.instruments[index].tick_size)
+    tick = float(strategy.book.instruments[index].tick_size or 0)
     is_measured = row.item(BARS) >= strategy.book.features.atr and row.item(ATR) >= LEAST_MOVE_TICKS * tick
     return exact(row.item(ATR)) if is_measured else ZERO
 

@@ -103,7 +103,7 @@ def _rows(summary: Summary) -> Iterator[tuple[str, ...]]:
     until = " before it was idle" if summary.stopped and summary.stopped.idle_days else ""
     yield f"mean exposure %{until}", figure(own("gross_exposure_pct")), figure(FULLY_INVESTED_PCT)
     yield "trades", figure(own("trades"), 0)
-    for name in ("win_rate_pct", "profit_factor", "fees_paid"):
+    for name in ("win_rate_pct", "profit_factor", "fees_paid", "slippage_paid"):
         yield name.replace("_pct", " %").replace("_", " "), figure(own(name))
 
 

@@ -1,11 +1,10 @@
-"""Summarizes an archive for a new book: its instruments, their price steps and typical moves, and its texts.
+"""Summarizes an archive for a new book: its instruments, their lot sizes and typical moves, and its texts.
 
 Only the newest files are read: a year of one-minute bars or a few hundred ticks are enough.
 """
 
 from __future__ import annotations
 
-import math
 from collections import defaultdict
 from decimal import Decimal
 from itertools import groupby
@@ -28,15 +27,13 @@ ROWS = {"bars": 500_000, "trades": 1_000, "quotes": 1_000}
 FILES = 400
 """Maximum number of files per source, which cover a day, a month or a year each."""
 STEP_ROWS = 1_000
-"""Number of newest rows from which the steps of prices and sizes are derived, because exchanges change them."""
+"""Number of newest rows from which the lot size is derived, because exchanges change it."""
 RARE_A_YEAR = 4
 """Number of moves per year that count as rare, and also the minimum for a shorter time: one wrong price makes two large
 moves.
 """
 SAME_SHARE = 0.99
-"""Minimum share of prices or sizes that must be multiples of a step."""
-FINEST_TICK = 1e-7
-"""Smallest plausible tick relative to the price. Finer prices were computed, for example adjusted for splits."""
+"""Minimum share of sizes that must be multiples of a step."""
 FINEST_DIGITS = 12
 SATURDAY = 5
 """Weekday, counted from Monday."""
@@ -54,9 +51,8 @@ class Market(NamedTuple):
     key: str
     interval_ns: int
     """Length of its shortest bars; 0 if it has only trades or quotes."""
-    price: float
-    """Last price."""
-    tick_size: Decimal
+    highest_price: float
+    """After reverse splits, an adjusted price may once have been a million times the last one."""
     lot_size: Decimal | None
     """None if the sizes have no step because they were computed."""
     has_volume: bool
@@ -126,8 +122,7 @@ def _market(key: str, kind: str, table: pa.Table) -> Market:
     return Market(
         key=key,
         interval_ns=interval_ns,
-        price=abs(float(prices[-1])),
-        tick_size=tick_of(np.abs(prices[-STEP_ROWS:])),
+        highest_price=float(np.abs(prices).max()),
         lot_size=step_of(sizes[sizes > 0][-STEP_ROWS:]),
         has_volume=bool(np.any(sizes > 0)),
         sigma_pct=moves.sigma_pct if moves else 0.0,
@@ -142,14 +137,6 @@ def _rare_move_pct(prices: Floats, at: Ints) -> float:
     sizes = np.sort(np.abs(np.diff(prices) / prices[:-1]))
     rare = round(RARE_A_YEAR * float(at[-1] - at[0]) / (365 * NS_PER_DAY))
     return 100 * float(sizes[-min(len(sizes), max(RARE_A_YEAR, rare))])
-
-
-def tick_of(prices: Floats) -> Decimal:
-    """Return the step of the prices. Without one, return a cent, or about a thousandth of a small price."""
-    step, price = step_of(prices), float(np.median(prices))
-    if step is not None and float(step) >= FINEST_TICK * price:
-        return step
-    return Decimal(1).scaleb(min(-2, math.floor(math.log10(price)) - 3))
 
 
 def step_of(values: Floats) -> Decimal | None:

@@ -117,7 +117,7 @@ class Clearing:
         self.watched = {}
         for k, level in self.danger_levels().items():
             instrument, is_long = self.book.instruments[k], self.state.held[k].quantity > ZERO
-            rounding = 2 * float(instrument.tick_size)
+            rounding = 2 * float(instrument.tick_size or 0)
             bound = {"sell_below": level + rounding} if is_long else {"buy_above": level - rounding}
             if instrument.margin_mode == "cross" and (self.rates.foreign or self.state.unjudged_at):
                 bound = {"sell_below": inf}  # any rate or bar moves the level
@@ -212,7 +212,7 @@ class Clearing:
 
     def is_judged_jointly(self, k: int, moment: Moment) -> bool:
         """Return whether a row is the bar of one of several cross positions, which are left to `CrossMargin`."""
-        if moment.kind != BAR or moment.is_coarse or not self.state.held[k].quantity:
+        if moment.kind != BAR or not self.state.held[k].quantity:
             return False
         instrument = self.book.instruments[k]
         is_cross = instrument.kind != "spot" and instrument.margin_mode == "cross"

@@ -1,6 +1,6 @@
 """Fees, slippage, available size and order checks of the simulated exchange.
 
-All results are exact decimals on the instrument's steps. Prices are rounded against the order.
+All results are exact decimals. If the book states a tick size, prices are rounded to it against the order.
 """
 
 from __future__ import annotations
@@ -21,10 +21,13 @@ from quorum.agents.common.money import (
     multiply,
     percent_of,
     plain,
+    price_step,
     quantize,
     remainder,
     subtract,
+    to_tick,
 )
+from quorum.replay.exchange.fill_check import check_fill
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.state import Moment, Tape, Working
 from quorum.schemas.base import NS_PER_MIN
@@ -62,8 +65,16 @@ def _share(bps: float) -> Decimal:
     return divide(exact(bps), 10_000)
 
 
-def on_tick(price: Decimal, side: Side, tick: Decimal, limit: Decimal | None = None) -> Decimal:
-    """Round a positive price to a tick against an order, but not beyond its limit, which may be on an earlier tick."""
+def on_tick(price: Decimal, side: Side, tick: Decimal | None, limit: Decimal | None = None) -> Decimal:
+    """Round a positive price to a tick against an order, but not beyond its limit, which may be on an earlier tick.
+
+    Without a tick size, the price only loses the digits beyond `PRICE_DIGITS`.
+    """
+    if tick is None:
+        nearest, step = to_tick(price, None), price_step(price, None)
+        if side == "buy":
+            return subtract(nearest, step) if limit and nearest > limit else nearest
+        return add(nearest, step) if limit and nearest < limit else nearest
     floor = floor_to_step(price, tick)
     if side == "buy":
         return floor if floor == price else min(add(floor, tick), limit or _NO_LIMIT)
@@ -83,20 +94,23 @@ class Costs:
         self.factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
         """What slippage multiplies a price by."""
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
-        self._overrun_pct = venue.stop_overrun_pct
+        self._slippage_bps, self._overrun_pct = venue.slippage_bps, venue.stop_overrun_pct
         self.share = ZERO if venue.max_volume_pct is None else percent_of(ONE, exact(venue.max_volume_pct))
         """Part of a row's size that the book may take; 0 if there is no cap."""
 
-    def price(self, order: Working, hit: Hit, at: int, /) -> Decimal:
+    def price(self, order: Working, hit: Hit, row: Moment, at: int, /) -> Decimal:
         """Return the price of a fill. Limit orders have no slippage. Prices are rounded to a tick against the order.
 
-        The result may lie outside the row's prices. It is never better than them, and never zero.
+        The result is never zero. Raises StoppedError if it is further from the row's prices than the costs explain.
         `quorum compare` replaces this and `fee_of_fill` by those of a live session.
         """
-        limit = order.request.limit_price
-        if hit.liquidity == "maker" and limit and hit.price == float(limit):
-            return limit
-        return self._slipped(order, self.reached(hit), at)
+        limit, tick = order.request.limit_price, self.instrument.at(at).tick_size
+        if tick and hit.liquidity == "maker" and limit and hit.price == float(limit):
+            price = limit
+        else:
+            price = self._slipped(order, self.reached(hit), at)
+        check_fill(order, row, float(price), self._slippage_bps, float(price_step(price, tick)))
+        return price
 
     def doubt(self, order: Working, hit: Hit, bar: Moment, at: int) -> float:
         """Return by how much per unit a pessimist would fill an order worse on a bar.
@@ -115,7 +129,7 @@ class Costs:
     def _slipped(self, order: Working, price: Decimal, at: int) -> Decimal:
         request, tick = order.request, self.instrument.at(at).tick_size
         if price <= ZERO:
-            return self._below_zero(order, price, tick)
+            return self._below_zero(order, price, price_step(price, tick))
         if request.order_type != "limit":
             price = multiply(price, self.factor[request.side])
         return on_tick(price, request.side, tick, request.limit_price)
@@ -188,7 +202,7 @@ class Costs:
             if (level := getattr(order, name)) is None:
                 continue
             earlier = instrument.tick_size_before.values()  # a stop is sent again with the level that it first had
-            if level <= ZERO or (remainder(level, instrument.tick_size) and all(remainder(level, x) for x in earlier)):
+            if level <= ZERO or all(tick and remainder(level, tick) for tick in (instrument.tick_size, *earlier)):
                 return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"
         if instrument.min_notional and not order.reduce_only:
             price = price or exact(tape.read().last_price.item(index))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.margin import cushion
-from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, subtract
+from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, price_step, subtract
 from quorum.agents.common.snapshot import NEVER
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.listing import Listing
@@ -86,7 +86,8 @@ class CrossMargin:
         worst, found = cushions.index(least), {}
         share = divide(cushions[0], subtract(cushions[0], least)) if cushions[0] > ZERO else ZERO
         for k, path in paths.items():
-            move = floor_to_step(multiply(share, subtract(path[worst], path[0])), holdings[k].instrument.tick_size)
+            tick = price_step(path[0], holdings[k].instrument.tick_size)
+            move = floor_to_step(multiply(share, subtract(path[worst], path[0])), tick)
             found[k] = [add(path[0], move), path[worst]]
         return found
 

@@ -416,7 +416,7 @@ class Listing:
     ) -> Decimal:
         """Fill an order at one price, from `size` or else from the book's share of the row. Return the quantity."""
         request, (at, observed_at) = order.request, times
-        price = self._costs.price(order, hit, at)
+        price = self._costs.price(order, hit, moment, at)
         allowed, reason = self._allowed(order, hit, moment, price)
         if size is not None:
             quantity = allowed if allowed <= size else plain(floor_to_step(size, self._instrument.lot_size))
@@ -425,7 +425,7 @@ class Listing:
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
-            fill = self._fill(order, deal, price, at, observed_at)
+            fill = self._fill(order, hit, deal, price, at, observed_at)
             events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
             if hit.worst is not None or order.active_at > moment.starts_at:
                 self.held.doubt += self._in_money(quantity, self._costs.doubt(order, hit, moment, at))
@@ -492,7 +492,7 @@ class Listing:
         allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
-    def _fill(self, order: Working, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
+    def _fill(self, order: Working, hit: Hit, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
         """Book a fill and return its event. The fill of an entry activates the orders that protect it."""
         request, price = order.request, plain(price)
         quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)
@@ -513,6 +513,7 @@ class Listing:
             fee=fee,
             leaves_quantity=order.open,
             liquidity=deal.liquidity,
+            market_price=plain(self._costs.reached(hit)),
         )
         order.answers += 1
         self._clearing.record(self.index, fill, deal.notional, request.protects)

@@ -25,6 +25,7 @@ from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.reports.explain.evidence import Reason
+from quorum.reports.measures.slippage import Slippage
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -254,6 +255,8 @@ class Activity(NamedTuple):
     fills: int = 0
     stop_cost: float = 0.0
     stop_slippage: float = 0.0
+    slippage: float = 0.0
+    slippage_bps: float = 0.0
 
 
 def _covered_ns(since: Ints, until: Ints) -> int:
@@ -301,11 +304,11 @@ class Trading:
         """Number of fills by the kind of stop."""
         self.stop_cost = self.stop_slippage = ZERO
         """What all stops cost against their triggers, and the part of it that the venue's slippage caused."""
-        self.shortfall = self.slippage = ZERO
-        """What all fills gained against the prices they aimed at, and the part that the venue's slippage caused."""
+        self.slippage = Slippage(book)
+        self.shortfall = ZERO
+        """What all fills gained against the prices they aimed at."""
         self._intended: dict[str, Decimal] = {}
         """The price that the first fill of each order aimed at."""
-        self._slip = exact(book.venue.slippage_bps) / 10_000
         self.actions: dict[str, list[ActionApplied]] = defaultdict(list)
         self._cash = {self._rates.home: book.cash}
         """At the start."""
@@ -437,19 +440,20 @@ class Trading:
             return price
         if order.role == "entry":
             self._entered.setdefault(order.id, (price, fill.seq, fill.occurred_at))
-        intended = self._trigger(order, fill)
-        if order.order_type == "stop" and not order.limit_price and intended is not None:
-            self.stop_fills["stop entry" if order.is_stop_entry else order.purpose] += 1
-            self.stop_cost += (price - intended) * bought
-            self.stop_slippage += abs(price) * self._slip * size
+        trigger = self._trigger(order, fill)
         if fill.liquidity == "maker":
-            return price
-        if self._slip and not order.limit_price:
-            self.slippage += bought * (price / (1 + self._slip if is_buy == (price > 0) else 1 - self._slip) - price)
-        if not intended and approval and approval.instrument == order.instrument and approval.side == order.side:
-            intended = self._carried(approval.price, approval.seq, fill)
-        self.shortfall += bought * ((intended or price) - price)
-        return intended or price
+            intended = fill.market_price or price
+        elif not trigger and approval and approval.instrument == order.instrument and approval.side == order.side:
+            intended = self._carried(approval.price, approval.seq, fill) or price
+        else:
+            intended = trigger or fill.market_price or price
+        slipped = self.slippage.add(fill, order, intended, size)
+        self.shortfall += bought * (intended - price)
+        if order.order_type == "stop" and not order.limit_price and trigger is not None:
+            self.stop_fills["stop entry" if order.is_stop_entry else order.purpose] += 1
+            self.stop_cost += (price - trigger) * bought
+            self.stop_slippage += slipped
+        return intended
 
     def _trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
         """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
@@ -519,6 +523,8 @@ class Trading:
             span_ns=end - start,
             orders=orders,
             fills=self.fills,
+            slippage=float(self.slippage.paid),
+            slippage_bps=self.slippage.bps,
             stop_cost=float(self.stop_cost),
             stop_slippage=float(self.stop_slippage),
         )

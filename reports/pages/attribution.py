@@ -120,8 +120,9 @@ def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
     names = {key: {part.name for part in parts} for key, parts in by.items()}
     yield (
         "Market: what the same trades would earn at random times, all at one size. Timing: what the real entries and"
-        " exits added. Sizing: what the real sizes, adds and partial exits added. Fees, slippage and funding are the"
-        " costs. Delay: how far prices moved between a decision or a trigger and its fill, such as overnight."
+        " exits added. Sizing: what the real sizes, adds and partial exits added. Fees, slippage, rounding to the"
+        " tick size and funding are the costs. Delay: how far prices moved between a decision or a trigger and its"
+        " fill, such as overnight. At a real venue, that counts as slippage."
     )
     yield (
         "Groups are after costs, with open positions at the last price. Some group always does best by chance, so test"
@@ -211,8 +212,14 @@ class _Sources:
             if name in self._held and len(times) and values.min() > 0:
                 drift = _Drift(times, values)
                 expected += total(count * drift.over(held_ns) for held_ns, count in self._held[name].items())
-        size, delay = self._sizes / max(self._count, 1), trading.shortfall - trading.slippage
-        costs = {"fees": -trading.fees, "slippage": trading.slippage, "delay": delay, "funding": -trading.funding}
+        size, slippage = self._sizes / max(self._count, 1), trading.slippage
+        costs = {
+            "fees": -trading.fees,
+            "slippage": slippage.rounding - slippage.paid,
+            "rounding": -slippage.rounding,
+            "delay": trading.shortfall + slippage.paid,
+            "funding": -trading.funding,
+        }
         return {
             "market": size * expected,
             "timing": size * (self._returned - expected),

@@ -315,8 +315,8 @@ def _costs(results: Results) -> str:
     maker = f"{venue.maker_bps:g} bps maker fee" if trading.maker_fills else "no maker fills"
     share = "any volume" if venue.max_volume_pct is None else f"up to {venue.max_volume_pct:g} % of volume"
     text = (
-        f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.slippage_bps:g} bps slippage,"
-        f" {venue.latency_ms} ms latency each way, {share}."
+        f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.latency_ms} ms latency each way,"
+        f" {share}. Measured from the fills, slippage was {formats.number(trading.slippage.bps)} bps."
     )
     if others := [f"{name} {value:g}" for name in Fees.__struct_fields__[2:] if (value := getattr(venue, name))]:
         text += f" Other costs: {', '.join(others)}."

@@ -150,7 +150,7 @@ def read_results(
     debts = caveats.debt_caveats(marks, book.currency, has_margin=is_financed)
     fall = deepest_drawdown(curve.times, curve.values)
     summary = Summary(
-        **_ended(book, watch, prices, (start, end), orders, votes, facts, debts),
+        **_ended(book, watch, prices, (start, end), orders, votes, facts, (*debts, *trading.slippage.caveats())),
         pessimistic_return_pct=_pessimistic(book, float(marks.equity[-1]), facts),
         log=run.log_mode(),
         end_equity=float(marks.equity[-1]),
@@ -190,7 +190,7 @@ def _ended(
     orders: int,
     votes: Decisions | None,
     facts: dict[str, Any],
-    debts: Iterable[str],
+    first_caveats: Iterable[str],
 ) -> dict[str, Any]:
     """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
     (start, end), (questions, models) = span, (votes.questions, votes.models) if votes else (None, None)
@@ -206,7 +206,7 @@ def _ended(
         "start_equity": float(book.cash),
         "decided_by": caveats.decided_by(book, questions),
         "caveats": (
-            *debts,
+            *first_caveats,
             *caveats.of_trading(book, watch, orders, questions, span),
             *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
             *caveats.of_failures(book, questions, models, facts),

@@ -47,7 +47,7 @@ PROTOCOLS = {
         frozenset("AAPL AMGN AMZN AXP BA CAT CRM GS HD HON IBM JNJ JPM MCD MSFT PG SHW TRV UNH V".split()),
         "2025-02-28T12:00",
         "2025-07-01",
-        {"lot_size": "0.0001", "tick_size": "0.01", "shortable": False, "calendar": "XNYS"},
+        {"lot_size": "0.0001", "shortable": False, "calendar": "XNYS"},
         {
             "periods_per_year": 252,
             "mark_every_min": 1440,

@@ -7,14 +7,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO, plain, quantize
+from quorum.agents.common.money import ZERO, plain, price_step, quantize
 from quorum.agents.common.order import PROTECTIVE
 from quorum.replay.engine import FILLS_RANK
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.listing import WOULD_TAKE, Listing
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.exchange.state import Working
+from quorum.replay.exchange.state import Moment, Working
 from quorum.research.gap.session import ORDER_KIND, Counterparts, Session, Step, Timed, live_rank, nearest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
@@ -171,11 +171,12 @@ class _SessionCosts(Costs):
         super().__init__(venue, instrument)
         self._reports, self._step = reports, step
 
-    def price(self, order: Working, hit: Hit, at: int) -> Decimal:
+    def price(self, order: Working, hit: Hit, row: Moment, at: int) -> Decimal:
         fills = self._fills(order, at) if self._step >= Step.PRICES else []
         if not fills:
-            return super().price(order, hit, at)
-        return quantize(_value(fills) / sum(fill.quantity for fill in fills), self.instrument.tick_size * FEE_STEP)
+            return super().price(order, hit, row, at)
+        mean, tick = _value(fills) / sum(fill.quantity for fill in fills), self.instrument.tick_size
+        return quantize(mean, price_step(mean, tick and tick * FEE_STEP))
 
     def fee_of_fill(self, order: Working, deal: Deal, at: int) -> Decimal:
         modeled, multiplier = self.fee(deal, order), self.instrument.multiplier

@@ -37,8 +37,9 @@ class Instrument(Section, frozen=True, kw_only=True):
     """With false, the book only reads its prices, such as those of a pair that converts a currency."""
     lot_size: Step = Decimal("0.0001")
     """Quantity step, in units of the instrument."""
-    tick_size: Step = Decimal("0.01")
-    """Price step, in the quote currency."""
+    tick_size: Step | None = None
+    """Price step, in the quote currency. Orders and simulated fills are rounded to it; null rounds nothing. State the
+    venue's for real money, and none for prices that are adjusted for splits or dividends."""
     tick_size_before: dict[str, Step] = {}
     """Earlier price steps, each by the UTC date on which it no longer applied: `{"2001-01-29": 0.0625}`."""
     min_notional: Amount = Decimal(10)

@@ -85,7 +85,7 @@ class ActionApplied(Event, frozen=True, kw_only=True):
     factor: NonNegativeFloat
     """`price` divided by the last price before."""
     lot_size: DecimalSize
-    tick_size: DecimalLevel
+    tick_size: DecimalLevel | None = None
     new_shares: PositiveInt = 1
     old_shares: PositiveInt = 1
     """A split gives `new_shares` for so many."""

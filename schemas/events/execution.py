@@ -180,6 +180,8 @@ class OrderFilled(Event, frozen=True, kw_only=True):
     liquidity: Literal["maker", "taker"] = _TAKER
     fee_currency: Label = ""
     """Set if the venue took the fee from a third currency, such as BNB. `fee` is its value in the quote currency."""
+    market_price: Decimal | None = None
+    """Set by the simulated exchange: the price that the order met, before slippage and rounding to a tick."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from decimal import Decimal
 from pathlib import Path
 
 import yaml
@@ -19,7 +20,7 @@ def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
     """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
     fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
     fitted = Fitted(
-        (Traded(INSTRUMENT),),
+        (Traded(INSTRUMENT, tick_size=Decimal("0.01")),),
         bar_s=60 * bar_min,
         periods=(fast, 4 * fast),
         flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash

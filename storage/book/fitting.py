@@ -1,4 +1,4 @@
-"""Derives a new book's settings from its archive: bar length, price and quantity steps, currency, voters."""
+"""Derives a new book's settings from its archive: bar length, lot sizes, currency, voters."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ class Traded(NamedTuple):
 
     id: str
     lot_size: Decimal = Decimal("0.0001")
-    tick_size: Decimal = Decimal("0.01")
+    tick_size: Decimal | None = None
+    """Never derived from prices: a guess would move the fills."""
     shortable: bool = False
     """Whether to short it even if it is spot."""
     calendar: str = ""
@@ -122,9 +123,7 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
 
     has_texts = bool(inventory.text_keys)
     return Fitted(
-        instruments=tuple(
-            Traded(market.key, _lot_of(market), market.tick_size, calendar=exchange_of(market)) for market in markets
-        ),
+        instruments=tuple(Traded(market.key, _lot_of(market), calendar=exchange_of(market)) for market in markets),
         bar_s=round(_bar_ns(markets, where) / NS_PER_S),
         periods_per_year=365 if any(market.is_always_open for market in markets) else 252,
         flash_move_pct=float(f"{max(map(_flash_move_pct, markets)):.2g}") or 2.0,
@@ -150,7 +149,7 @@ def _flash_move_pct(market: Market) -> float:
 
 def _lot_of(market: Market) -> Decimal:
     """Return the lot size seen in the data, or one worth a small order if there is none or it costs too much."""
-    price = Decimal(market.price)
+    price = Decimal(market.highest_price)
     if market.lot_size is not None and market.lot_size * price <= MAX_LOT_VALUE:
         return market.lot_size
     return min(Decimal(1), Decimal(1).scaleb(math.floor((MAX_GUESSED_LOT_VALUE / price).log10())))

@@ -30,7 +30,7 @@ SCHEMA_FILE = "book.schema.json"
 MAX_LINES = 30
 """Longest starter book. Instruments that would make it longer are listed in a file of their own."""
 COMMENT_COLUMN = 32
-ABOUT_INSTRUMENTS = "with the steps of quantity and price; `shortable: false` drops all shorts"
+ABOUT_INSTRUMENTS = "with the step of a quantity; `shortable: false` drops all shorts"
 MODES = {
     "consensus": "enter when vote and rule agree, exit when the vote turns",
     "override": "like consensus, but a very confident vote acts at once",
@@ -131,8 +131,9 @@ def _instrument(traded: Traded) -> dict[str, object]:
     """Return an instrument's settings. Spot is not shorted, because no file shows what borrowing costs."""
     derivative = implied_by(traded.id)
     settings = traded._asdict() | {"shortable": traded.shortable or bool(derivative)}
-    if not traded.calendar:
-        del settings["calendar"]
+    for unknown in ("tick_size", "calendar"):
+        if not settings[unknown]:
+            del settings[unknown]
     return settings | (derivative | {"leverage": 1} if derivative else {})
 
 

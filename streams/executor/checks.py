@@ -94,7 +94,7 @@ def _check_market(ours: Instrument, market: Market) -> Iterator[Finding]:
         ("kind", kind, ours.kind == kind, "warning" if market.kind == "margin" else "failed"),
         ("multiplier", market.multiplier, ours.multiplier == market.multiplier, "unsafe"),
         ("lot_size", market.lot_size, not ours.lot_size % market.lot_size, "failed"),
-        ("tick_size", market.tick_size, not ours.tick_size % market.tick_size, "failed"),
+        ("tick_size", market.tick_size, ours.tick_size is not None and not ours.tick_size % market.tick_size, "failed"),
         ("min_notional", market.min_notional, ours.min_notional >= market.min_notional, "failed"),
     )
     for setting, theirs, fits, otherwise in rules:

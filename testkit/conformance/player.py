@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.agents.common.money import ONE, ZERO, floor_to_step, plain
+from quorum.agents.common.money import CENT, ONE, ZERO, floor_to_step, plain
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
@@ -70,7 +70,7 @@ class Player:
 
     def at(self, share: Decimal) -> Decimal:
         """Return a share of the price, rounded down to the tick size."""
-        return plain(floor_to_step(share * self.settings.price, self.instrument.tick_size))
+        return plain(floor_to_step(share * self.settings.price, self.instrument.tick_size or CENT))
 
     # Sending
 

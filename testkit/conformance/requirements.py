@@ -14,7 +14,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, add, multiply, subtract
+from quorum.agents.common.money import CENT, ZERO, add, multiply, subtract
 from quorum.agents.common.order import SIGN, TRANSITIONS
 from quorum.agents.common.triggers import level_of, waits_above
 from quorum.schemas.base import NS_PER_S
@@ -342,7 +342,7 @@ def _passed(seen: Transcript, order: Order, price: Decimal) -> Decimal:
     if (trigger := _trigger(seen, order)) is None:
         return ZERO
     beyond = subtract(price, trigger) if waits_above(order.request) else subtract(trigger, price)
-    tolerance = add(multiply(price, SLIPPAGE), multiply(seen.book.instruments[0].tick_size, SLIPPAGE_TICKS))
+    tolerance = add(multiply(price, SLIPPAGE), multiply(seen.book.instruments[0].tick_size or CENT, SLIPPAGE_TICKS))
     return beyond if abs(beyond) > tolerance else ZERO
 
 

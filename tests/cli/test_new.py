@@ -126,9 +126,9 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
     assert result.stdout.splitlines()[0] == str(path)
     book = load_book(path)
     assert (book.name, book.strategy.mode, book.archive) == ("my-first-book", "consensus", "../archive")
-    assert [(each.id, str(each.tick_size), str(each.lot_size)) for each in book.instruments] == [
-        (ETH, "0.1", "1"),
-        ("SPY/USD@x", "0.01", "1"),
+    assert [(each.id, each.tick_size, str(each.lot_size)) for each in book.instruments] == [
+        (ETH, None, "1"),
+        ("SPY/USD@x", None, "1"),
     ]
     assert (book.analysts.models, book.consensus.agree) == (("vader", "textblob", "trend"), 2)
     assert (book.consensus.fallback, book.text.keys) == ("", ("SPY",))

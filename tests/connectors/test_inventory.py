@@ -1,4 +1,4 @@
-"""What a new book learns from an archive: price and size steps, trading hours and rare moves."""
+"""What a new book learns from an archive: lot sizes, trading hours and rare moves."""
 
 from __future__ import annotations
 
@@ -8,23 +8,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from quorum.connectors.inspection.inventory import step_of, take_inventory, tick_of
+from quorum.connectors.inspection.inventory import step_of, take_inventory
 from quorum.connectors.store.protocol import FolderStore
 from tests.replay.archives import BTC, ETH, archive, bar, news, trade
-
-
-@pytest.mark.parametrize(
-    ("prices", "tick"),
-    [
-        ([966.61, 967.4], "0.01"),
-        ([45_000.0, 46_000.0], "1"),
-        ([0.00002345, 0.00002351], "1E-8"),
-        ([95.108574, 96.510002], "0.01"),  # adjusted for splits
-        ([0.031234567891, 0.032345678912], "0.00001"),
-    ],
-)
-def test_tick_size_is_the_step_of_the_prices_or_a_plausible_default(prices: list[float], tick: str) -> None:
-    assert tick_of(np.array(prices)) == Decimal(tick)
 
 
 def test_size_step_ignores_float_noise_and_is_none_for_computed_sizes() -> None:
@@ -44,7 +30,7 @@ def test_inventory_lists_text_keys_and_which_markets_are_always_open(tmp_path: P
 
 def test_a_market_with_only_trades_has_no_bar_interval(tmp_path: Path) -> None:
     found = take_inventory(FolderStore(archive(tmp_path, trades=[trade(number=i, price=10.5) for i in range(3)])))
-    assert (found.markets[BTC].interval_ns, found.markets[BTC].tick_size) == (0, Decimal("0.1"))
+    assert found.markets[BTC].interval_ns == 0
 
 
 def test_rare_moves_cover_the_whole_span_and_ignore_a_bad_price(tmp_path: Path) -> None:

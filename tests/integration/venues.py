@@ -44,7 +44,9 @@ class VenueSession(Session):
 
     def __init__(self, kafka: Kafka, folder: Path, markets: Sequence[Market] = (SPOT,)) -> None:
         super().__init__(kafka, folder, NO_BACKLOG)
-        instruments = [{"id": market.instrument, "shortable": False} for market in markets]
+        instruments = [
+            {"id": market.instrument, "tick_size": str(market.tick_size), "shortable": False} for market in markets
+        ]
         self.path = folder / "real.yaml"
         self.path.write_text(yaml.safe_dump(REAL_BOOK | {"instruments": instruments}))
         self.books, self.book = [self.path], load_book(self.path)

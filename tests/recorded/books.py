@@ -32,6 +32,7 @@ from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from tests.recorded import files
 from tests.simulation import edits, hostile
 from tests.simulation.breakers import with_breakers
+from tests.simulation.changing import SPARE
 from tests.simulation.hostile import START, Scenario
 from tests.simulation.pretrade import with_checks
 
@@ -257,7 +258,7 @@ def _lessons(case: Case, random: Random) -> None:
     lessons = {"learn": True, "trust": random.random() < 0.3, "min_trades": 5, "max_p_value": 1.0, "ttl_days": 30}
     book = {
         "name": case.book.name,
-        "instruments": [{"id": name}],
+        "instruments": [{"id": name, "tick_size": "0.01"}],
         "features": {"bar_s": 86_400, "ema_fast": 2, "ema_slow": 4},
         "strategy": {"mode": "advisory", "rule": files.ALTERNATING},
         "risk": {"max_price_age_s": 200_000, "max_exposure_pct": 100.0, "max_orders_per_day": None},
@@ -384,7 +385,7 @@ VALUES: dict[str, tuple[Any, ...]] = {
 
 def changed(case: Case, book: Book, random: Random) -> Book:
     """Return the settings that an operator requests instead of `book`."""
-    known = (*case.book.instruments, Instrument(id="SPARE/USD@x"))
+    known = (*case.book.instruments, SPARE)
     others: tuple[edits.Edit, ...] = (edits._pay, edits._step, edits._mark, edits._reorder, edits._add, edits._remove)
     others += (edits._exits,) if book.rollout.candidates else (edits._exits, edits._rule, edits._vote)
     while True:

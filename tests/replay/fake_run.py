@@ -240,12 +240,12 @@ class FakeRun:
         return order
 
     def fill(
-        self, order: OrderRequested, at: int, price: str, quantity: str = "", *, fee: str = "0"
+        self, order: OrderRequested, at: int, price: str, quantity: str = "", *, fee: str = "0", market: str = ""
     ) -> PositionChanged:
         """Fill an order, completely unless a quantity is given, and book it at average cost."""
         self.add(OrderAccepted, at - NS_PER_MS, order.instrument, order=order.id, venue_order="v1")
         amount = Decimal(quantity) if quantity else order.quantity
-        fill = self.filled(order, at, Decimal(price), amount, Decimal(fee))
+        fill = self.filled(order, at, Decimal(price), amount, Decimal(fee), Decimal(market or price))
         realised = self._book(order.instrument, amount if order.side == "buy" else -amount, Decimal(price))
         self.cash -= (amount if order.side == "buy" else -amount) * Decimal(price) + Decimal(fee)
         self.realised += realised
@@ -274,6 +274,7 @@ class FakeRun:
         price: Decimal,
         quantity: Decimal | None = None,
         fee: Decimal = Decimal(0),
+        market_price: Decimal | None = None,
     ) -> OrderFilled:
         """Append a fill without updating the accounts."""
         amount = order.quantity if quantity is None else quantity
@@ -286,6 +287,7 @@ class FakeRun:
             quantity=amount,
             price=price,
             fee=fee,
+            market_price=market_price,
             leaves_quantity=order.quantity - amount,
         )
         return fill

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import numpy as np
 
 from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.money import CENT
 from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.connectors.voters import offline_voters
@@ -48,7 +49,7 @@ def book_of(mode: str = "override", instruments: int = 2, **changes: object) -> 
     """Return a book that uses every agent: three voters, stops and targets, breakers, limits."""
     settings: dict[str, object] = {
         "name": "test",
-        "instruments": tuple(Instrument(id=name) for name in IDS[:instruments]),
+        "instruments": tuple(Instrument(id=name, tick_size=CENT) for name in IDS[:instruments]),
         "features": FeatureSettings(ema_fast=5, ema_slow=12),
         "analysts": AnalystSettings(models=("vader", "textblob", "trend")),
         "models": {name: ModelSettings(kind=name) for name in ("vader", "textblob", "trend")},

@@ -15,7 +15,7 @@ from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 from tests.replay.test_currencies import logged
 
-OIL = {"id": "CL/USD@cme", "lot_size": 1, "kind": "future", "expiry": "2020-06-01T00:00:00Z"}
+OIL = {"id": "CL/USD@cme", "lot_size": 1, "tick_size": 0.01, "kind": "future", "expiry": "2020-06-01T00:00:00Z"}
 BARS = "20,20,20,20 20,20,20,20 20,20,18,18 17,18,-40,-37 -14,14,-17,10 12,16,10,14 16,16,16,16".split()
 
 
@@ -66,7 +66,7 @@ def test_a_market_that_is_always_below_zero_gets_a_book_and_a_report(tmp_path: P
 
 def test_orders_and_fills_are_on_the_tick_of_their_time(tmp_path: Path) -> None:
     import_bars(tmp_path, "S@x", dates("2001-01-24", 10), [50, 50, 51, 51, 51, 51, 50, 50, 51, 51])
-    stock = {"id": "S@x", "tick_size_before": {"2001-01-29": 0.0625, "1997-06-24": 0.125}}
+    stock = {"id": "S@x", "tick_size": 0.01, "tick_size_before": {"2001-01-29": 0.0625, "1997-06-24": 0.125}}
     wants = "Want(LONG, stop=45.1) if bar.close == 50 else FLAT"
     _, fills = replayed(tmp_path, wants, stock, risk={"order_pct": 20}, venue={"slippage_bps": 1})
     assert [str(fill.price) for fill in fills] == ["50.0625", "50.9375", "50.01", "50.99"]

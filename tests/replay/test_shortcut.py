@@ -23,7 +23,7 @@ from tests.tiers import sampled
 NAME, ROWS, BOOKS = "X/USD@test", 120, 25
 BOOK: dict[str, Any] = {
     "name": "plain",
-    "instruments": [{"id": NAME}],
+    "instruments": [{"id": NAME, "tick_size": "0.01"}],
     "features": {"ema_fast": 2, "ema_slow": 9},
     "strategy": {"mode": "advisory"},
 }
@@ -92,6 +92,7 @@ def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) ->
     "setting",
     [
         {"strategy.stop_atr": 2},
+        {"instruments.0.tick_size": None},
         {"exits.max_hold_min": 5},
         {"breakers.max_losing_streak": 2},
         {"execution.style": "limit"},

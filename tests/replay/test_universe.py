@@ -313,7 +313,7 @@ def test_a_pattern_names_delisted_stocks_too_and_a_renamed_one_once(tmp_path: Pa
     file = tmp_path / "book.yaml"
     file.write_text(f"name: all\ninstruments: [{{id: '*@x', lot_size: 5, tick_size: 1}}, {{id: {C}, lot_size: 7}}]")
     found = load_book(file, archive=str(archive)).instruments
-    assert [(each.id, int(each.lot_size), int(each.tick_size)) for each in found] == [(A, 5, 1), (C, 7, 1)]
+    assert [(each.id, int(each.lot_size), int(each.tick_size or 0)) for each in found] == [(A, 5, 1), (C, 7, 1)]
     with pytest.raises(BookError, match=r"\*@y matches no instrument"):
         load_book(file, ["instruments.0.id='*@y'"], str(archive))
 

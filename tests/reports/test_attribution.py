@@ -40,7 +40,8 @@ def tables(
             vote = run.question(BTC, at, [("BUY", 0.9, ""), ("SELL", 0.9, ""), ("BUY", 0.9, "")], [])
             side, consensus = ("buy", vote.id) if quantity > 0 else ("sell", "")
             order = run.order(BTC, at, side, str(abs(quantity)), consensus=consensus)
-            run.fill(order, at, str(price + sign * slip), fee=fee)
+            paid = price + sign * slip
+            run.fill(order, at, str(paid), fee=fee, market=str(paid / (1 + sign * bps / 10_000)))
         run.mark(at)
     run.write()
     by = attribute(read_results(RunDir(root), {})).by

@@ -118,7 +118,7 @@ def test_has_no_ratios_if_equity_falls_below_zero() -> None:
 
 
 def test_activity_metrics_match_their_formulas() -> None:
-    got = measure(ACTIVITY_METRICS, activity(100.0, -50.0, 20.0, 0.0, -10.0, -10.0))
+    got = measure(ACTIVITY_METRICS, activity(100.0, -50.0, 20.0, 0.0, -10.0, -10.0, slippage=3.0, slippage_bps=1.5))
     assert got == {
         "orders": 5,
         "fills": 6,
@@ -134,6 +134,8 @@ def test_activity_metrics_match_their_formulas() -> None:
         "time_in_market_pct": 25.0,
         "gross_exposure_pct": 25.0,
         "fees_paid": 30.0,
+        "slippage_paid": 3.0,
+        "slippage_bps": 1.5,
         "stop_cost": 7.0,
         "stop_slippage": 2.0,
     }

@@ -250,9 +250,9 @@ def test_stop_cost_is_measured_from_the_trigger_to_the_fill(
     stop = run.order(BTC, START + 3, "sell" if side == "buy" else "buy", "10", role="stop")
     stop = msgspec.structs.replace(stop, order_type="stop", protects=entry.id, **level)
     run.logs["orders"][-1] = msgspec.json.encode(stop) + b"\n"
-    run.fill(stop, START + 4, filled)
+    run.fill(stop, START + 4, filled, market="93.5" if side == "buy" else "106.5")
     run.mark(START + NS_PER_DAY)
     metrics = finish(run.write(), {}).metrics
     assert metrics["stop_cost"] == 20.0, "2 beyond the trigger, times 10"
-    assert metrics["stop_slippage"] == pytest.approx(float(filled) * 10 * 1e-4), "1 bps"
+    assert metrics["stop_slippage"] == 5.0, "0.5 beyond the market, times 10"
     assert "1 stop fill cost 20.00 USD against the trigger" in (tmp_path / "report.html").read_text("utf-8")

@@ -149,7 +149,7 @@ NUMBERS = {
         TradeClosed.return_pct Neighbour.return_pct""",
     "money": """
         AccountReconciled.balance AccountReconciled.other_holding OtherHoldingChanged.quantity TradeClosed.pnl
-        OrderFilled.fee Clamp.value FundingPaid.amount ActionApplied.cash
+        OrderFilled.fee OrderFilled.market_price Clamp.value FundingPaid.amount ActionApplied.cash
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
         EquityMarked.equity EquityMarked.cash EquityMarked.unrealised_pnl EquityMarked.realised_pnl

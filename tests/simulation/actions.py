@@ -11,6 +11,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.common.money import FINEST_TICK
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.actions import ActionKind, ActionTaken
@@ -29,7 +30,10 @@ def with_actions(scenario: Scenario) -> Scenario:
     for k, instrument in enumerate(() if scenario.book.execution.route else scenario.book.instruments):
         if instrument.id not in NAMES:  # a pair of currencies
             continue
-        rows, walk = np.flatnonzero(frame.instrument == k), Walk(random, 1.0, float(instrument.tick_size))
+        rows, walk = (
+            np.flatnonzero(frame.instrument == k),
+            Walk(random, 1.0, float(instrument.tick_size or FINEST_TICK)),
+        )
         gaps = rows[:-1][frame.observed_at[rows[:-1]] < frame.occurred_at[rows[1:]]].tolist()
         for row in sorted(random.sample(gaps, min(4, len(gaps)))):
             at, kind = frame.observed_at.item(row), random.choices(KINDS, (5, 5, 1, 1))[0]
@@ -67,7 +71,7 @@ class Action:
         return price * self._old / self._new
 
     def level(self, price: Decimal | None) -> Any:
-        tick = self._instrument.tick_size
+        tick = self._instrument.tick_size or FINEST_TICK
         return price and max((self.price(price) / tick).to_integral_value(ROUND_HALF_EVEN), Decimal(1)) * tick
 
     def book(self, accounts: Accounts) -> Decimal:
@@ -91,7 +95,7 @@ class Action:
         request = order.request
         left = self.lots(request.quantity - order.filled, ROUND_UP if request.reduce_only else ROUND_DOWN)
         order.filled, order.held = self.lots(order.filled), self.lots(order.held)
-        order.widest = order.widest and self.price(order.widest) - self._instrument.tick_size
+        order.widest = order.widest and self.price(order.widest) - (self._instrument.tick_size or FINEST_TICK)
         levels = {
             name: self.level(getattr(request, name)) for name in ("limit_price", "trigger_price", "trigger_distance")
         }

@@ -16,6 +16,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Frame
+from quorum.agents.common.money import FINEST_TICK
 from quorum.agents.desk import Desk
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -442,7 +443,7 @@ def with_routing(scenario: Scenario) -> Scenario:
     second = replace(first, id="A/USD@y", lot_size=lot, shortable=shortable)
     columns = frame.observed_at, frame.kind, frame.instrument, frame.number, frame.occurred_at, frame.values
     rows = [Row(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
-    walk = Walk(random, 1.0, float(first.tick_size))
+    walk = Walk(random, 1.0, float(first.tick_size or FINEST_TICK))
     for row in [row for row in rows if row.instrument == 0 and random.random() < 0.9]:
         count, factor = {BAR: 4, QUOTE: 2, TRADE: 1}[row.kind], random.uniform(0.997, 1.003)
         prices = (walk.on_tick(price * factor) for price in row.values[:count])

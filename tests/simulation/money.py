@@ -47,7 +47,7 @@ def with_costs(scenario: Scenario) -> Scenario:
     """Return a scenario with about half of the costs."""
     random, book = Random(f"{scenario.seed}/costs"), scenario.book
     costs = {
-        "fee_per_share": min(each.tick_size for each in book.instruments),
+        "fee_per_share": min(each.tick_size for each in book.instruments if each.tick_size),
         "min_fee": Decimal(random.choice((1, 40))),
         **dict.fromkeys(("buy_tax_bps", "sell_tax_bps", "spread_bps"), random.choice((3.0, 50.0))),
         "borrow_pct": 300.0,
@@ -67,6 +67,7 @@ def with_odd_prices(scenario: Scenario) -> Scenario:
     own, first = [n for n, row in enumerate(rows) if row.instrument == 0], book.instruments[0]
     dive = own[random.randrange(len(own)) :][: random.choice((2, 20, 100))]
     depth = Decimal(repr(rows[dive[0]].values[0])) * random.choice((1, 1, 3))
+    assert first.tick_size
     for n in dive:
         values, count = rows[n].values, {BAR: 4, QUOTE: 2, TRADE: 1}[rows[n].kind]
         ticks = (round((Decimal(repr(price)) - depth) / first.tick_size) or 1 for price in values[:count])

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from decimal import Decimal
 
+from quorum.agents.common.money import FINEST_TICK
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
@@ -73,7 +74,7 @@ class Order:
     def trigger(self, entry: Order, instrument: Instrument) -> Decimal:
         """Return the trigger of a stop whose entry has filled."""
         request, first = self.request, entry.fills[0]
-        tick = instrument.at(first.occurred_at).tick_size
+        tick = instrument.at(first.occurred_at).tick_size or FINEST_TICK
         distance = (
             request.trigger_distance or max(round(first.price * (request.trigger_pct or 0) / 100 / tick), 1) * tick
         )

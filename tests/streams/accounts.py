@@ -16,7 +16,7 @@ KEYS = {"QUORUM_VENUE_BINANCE_KEY": Dialect.key, "QUORUM_VENUE_BINANCE_SECRET": 
 REAL_BOOK: dict[str, Any] = {
     "name": "real",
     "currency": "USDT",
-    "instruments": [{"id": "BTC/USDT@test", "shortable": False}],
+    "instruments": [{"id": "BTC/USDT@test", "tick_size": "0.01", "shortable": False}],
     "risk": {"manual_trades": True, "order_quantity": "0.01", "max_order_delay_s": 3600, "max_price_age_s": 3600},
     "accounts": {"test": {"exchange": "binance", **LIMITS}},
 }

@@ -66,7 +66,7 @@ def implausible(fill: OrderFilled, view: View) -> str:
     price = item(k, PRICE)
     if not price or price / MOST_MOVE < float(fill.price) < price * MOST_MOVE:  # nearly every fill
         return ""
-    tick, growth = float(view.book.instruments[k].tick_size), 1.0 + item(k, RETURN)
+    tick, growth = float(view.book.instruments[k].tick_size or 0), 1.0 + item(k, RETURN)
     close = item(k, CLOSE) or price
     order = view.orders.known(fill.order)
     entry = view.orders.known(order.protects) if order else None

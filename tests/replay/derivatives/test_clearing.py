@@ -19,7 +19,14 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejec
 from quorum.schemas.events.market import FundingSettled
 from tests.replay.venue import COIN, Command, Row, bar, book_of, frame_of, ns, order, play, quote, send, settle, trade
 
-PERP = Instrument(id=COIN, kind="perpetual", leverage=10, margin_mode="isolated", maintenance_margin_pct=1.0)
+PERP = Instrument(
+    id=COIN,
+    tick_size=Decimal("0.01"),
+    kind="perpetual",
+    leverage=10,
+    margin_mode="isolated",
+    maintenance_margin_pct=1.0,
+)
 CALM = bar(0, "100 100 100 100")
 
 

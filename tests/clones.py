@@ -17,9 +17,12 @@ COMMITS = {
     "alpacahq/alpaca-py": "bd1fa9ea2fc3",
     "bybit-exchange/docs": "072c197d0c11",
     "gadicc/node-yahoo-finance2": "c9dbcb6f7dea",
+    "gurpreet-28/shiba-inu": "d361dbc2033f",
     "hyperliquid-dex/hyperliquid-python-sdk": "7ee976d123b1",
+    "isobelleanna/CFG-Final-Project-Doge": "1bc2b92d1b64",
     "JKorf/HyperLiquid.Net": "2d24abecc754",
     "JKorf/OKX.Net": "88611596354d",
+    "mementum/backtrader": "b853d7c90b67",
     "nautechsystems/nautilus_trader": "a95c8042b001",
     "ZenHive/bourse": "6dc15c8e4fca",
 }

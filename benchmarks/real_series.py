@@ -1,0 +1,171 @@
+"""Takes real price files through `import`, `new` and `replay`, and compares the final equity with a plain loop's.
+
+    python -m benchmarks.real_series [NAME ...]
+
+The rule is long with all equity while the close is above its mean of 50 bars, and trades at the next open at no cost.
+The loop shares no code with Quorum, and takes only the lot size from the book. The last column shows what whole lots
+changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
+
+It reads the real data, and the clones that `python -m tests.clones` lists.
+"""
+
+from __future__ import annotations
+
+import csv
+import json
+import subprocess
+import sys
+from collections.abc import Callable, Iterable
+from functools import partial
+from pathlib import Path
+from statistics import fmean
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+from zipfile import ZipFile
+
+import pytest
+
+from benchmarks.realdata import REAL_DATA
+from tests.clones import recorded
+
+CASH, BARS, TOLERANCE_PCT = 100_000, 50, 0.1
+MARGIN = 1.000000001
+"""A close that equals the mean is not above it, whatever the order in which floats were added."""
+RULE = f"""from quorum import FLAT, LONG, rule
+from quorum.indicators import sma
+
+
+@rule
+def wanted(bar, last, mean=sma({BARS})):
+    return LONG if bar.close > mean * {MARGIN} else FLAT
+"""
+NO_COSTS_OR_LIMITS = """
+    venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 venue.max_volume_pct=null
+    risk.order_pct=100 risk.max_position_pct=300 risk.max_exposure_pct=300
+    breakers.max_drawdown_pct=null breakers.max_daily_loss_pct=null breakers.max_losing_streak=null
+    breakers.flash_move_pct=null risk.max_price_age_s=4000000
+""".split()
+"""The last one lets an entry wait for the next bar, as in the loop. EEM lacks many sessions before 2003."""
+PRICES = ("open", "high", "low", "close")
+
+
+class Series(NamedTuple):
+    """A file of bars, and how to import it."""
+
+    instrument: str
+    read: Callable[[], str]
+    since: str = ""
+    """First date, if the earlier rows are unusable."""
+
+
+def rows_of(text: str) -> list[dict[str, str]]:
+    """Return a CSV file's rows, with the names of the columns in lower case."""
+    return [{name.strip("<>").lower(): cell for name, cell in row.items()} for row in csv.DictReader(text.splitlines())]
+
+
+def csv_of(rows: Iterable[Iterable[object]]) -> str:
+    """Return a file of daily bars."""
+    return "date,open,high,low,close,volume\n" + "".join(",".join(map(str, row)) + "\n" for row in rows)
+
+
+def lean_rows(path: str) -> list[list[str]]:
+    """Return the rows of one of Lean's daily files, each starting with its date as YYYYMMDD."""
+    with ZipFile(REAL_DATA / "lean" / path) as file:
+        return [[row[0][:8], *row[1:]] for row in csv.reader(file.read(file.namelist()[0]).decode().splitlines())]
+
+
+def lean_adjusted(symbol: str) -> str:
+    """Return a stock's bars, adjusted for splits and dividends by Lean's factors."""
+    factors = list(csv.reader((REAL_DATA / f"lean/equity/usa/factor_files/{symbol}.csv").read_text().splitlines()))
+    rows = []
+    for date, *prices, volume in lean_rows(f"equity/usa/daily/{symbol}.zip"):
+        dividends, splits = next(map(float, row[1:3]) for row in factors if row[0] >= date)
+        rows.append([date, *(int(each) / 10_000 * dividends * splits for each in prices), round(int(volume) / splits)])
+    return csv_of(rows)
+
+
+def lean_bids(pair: str) -> str:
+    """Return the bars of a currency pair's bids."""
+    return csv_of(row[:6] for row in lean_rows(f"forex/oanda/daily/{pair}.zip"))
+
+
+def yahoo_adjusted(read: Callable[[], str]) -> str:
+    """Return Yahoo's bars scaled to their adjusted close, as yfinance does by default."""
+    return csv_of(
+        [row["date"], *(float(row[x]) * (float(row["adj close"]) / float(row["close"])) for x in PRICES), row["volume"]]
+        for row in rows_of(read())
+    )
+
+
+SERIES = {
+    **{x: Series(f"{x}@us", partial(lean_adjusted, x.lower())) for x in "AAPL BAC EEM IBM IWM QQQ SPY USO".split()},
+    **{
+        x[:4].upper(): Series(
+            f"{x[:4].upper()}@us", partial(yahoo_adjusted, partial(recorded, "mementum/backtrader", f"datas/{x}.txt"))
+        )
+        for x in ("nvda-1999-2014", "orcl-1995-2014", "yhoo-1996-2015")
+    },
+    **{
+        x: Series(f"{x}@us", partial(yahoo_adjusted, (REAL_DATA / f"text/stocknet/prices_daily/{x}.csv").read_text))
+        for x in ("AMZN", "GE", "INTC")
+    },
+    "AAPL-1984": Series("AAPL@us", (REAL_DATA / "formats/stooq/aapl.us.txt").read_text),
+    **{x: Series(f"{x[:3]}/{x[3:]}@oanda", partial(lean_bids, x.lower())) for x in ("EURUSD", "GBPUSD", "EURGBP")},
+    "SHIB": Series("SHIB/USD@file", partial(recorded, "gurpreet-28/shiba-inu", "SHIB-USD.csv"), "2021-04-17"),
+    "DOGE": Series("DOGE/USD@file", partial(recorded, "isobelleanna/CFG-Final-Project-Doge", "coin_Dogecoin.csv")),
+}
+
+
+def plain_loop(rows: list[dict[str, str]], lot: float) -> float:
+    """Return the rule's final equity."""
+    opens, closes = ([float(row[name]) for row in rows] for name in ("open", "close"))
+    cash, held = float(CASH), 0.0
+    for now in range(BARS, len(rows)):
+        is_above = closes[now - 1] > fmean(closes[now - BARS : now]) * MARGIN
+        if is_above and not held:
+            held = cash / closes[now - 1] // lot * lot
+            cash -= held * opens[now]
+        elif held and not is_above:
+            cash, held = cash + held * opens[now], 0.0
+    return cash + held * closes[-1]
+
+
+def replayed(series: Series, text: str, folder: Path) -> tuple[float, float]:
+    """Return Quorum's final equity and its lot size."""
+    (folder / "bars.csv").write_text(text)
+    (folder / "rule.py").write_text(RULE)
+    for command in (
+        ["import", "bars.csv", "--instrument", series.instrument, *(["--from", series.since] if series.since else [])],
+        ["new", "book.yaml", "--rule", "rule.py"],
+        ["replay", "book.yaml", "--out", "run", "--no-report", *(f"--set={each}" for each in NO_COSTS_OR_LIMITS)],
+    ):
+        program = [sys.executable, "-m", "quorum.cli", *command]
+        done = subprocess.run(program, cwd=folder, input="", capture_output=True, text=True, check=False)  # noqa: S603
+        if done.returncode:
+            raise ChildProcessError(done.stderr.strip())
+    summary, book = (json.loads((folder / "run" / name).read_text()) for name in ("summary.json", "book.json"))
+    return summary["end_equity"], float(book["instruments"][0]["lot_size"])
+
+
+def is_right(name: str) -> bool:
+    """Print the row of a series, and return whether it is within the tolerance."""
+    series = SERIES[name]
+    try:
+        text = series.read()
+        with TemporaryDirectory() as folder:
+            ours, lot = replayed(series, text, Path(folder))
+    except (OSError, pytest.skip.Exception) as error:
+        print(f"{name:10} NOT RUN: {error}")
+        return False
+    rows = [row for row in rows_of(text) if row["date"] >= series.since]
+    right, lowest = plain_loop(rows, lot), min(float(row["low"]) for row in rows)
+    off_pct, lots_pct = (ours / right - 1) * 100, (right / plain_loop(rows, 1e-9) - 1) * 100
+    print(f"{name:10} {len(rows):6,} {lowest:9.3g} {ours:16,.2f} {right:16,.2f} {off_pct:9.4f} {lots_pct:7.3f}")
+    return abs(off_pct) <= TOLERANCE_PCT
+
+
+if __name__ == "__main__":
+    print(f"{'':10} {'bars':>6} {'lowest':>9} {'Quorum':>16} {'plain loop':>16} {'off %':>9} {'lots %':>7}")
+    verdicts = [is_right(name) for name in sys.argv[1:] or SERIES]
+    print(f"{sum(verdicts)} of {len(verdicts)} within {TOLERANCE_PCT} %")
+    sys.exit(not all(verdicts))

@@ -2,7 +2,7 @@
 
 import os
 
-from quorum import jit
+from quorum.runtime import jit
 
 if "QUORUM_KERNELS" not in os.environ:
     jit.process.forced = "compiled"

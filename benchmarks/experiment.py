@@ -20,8 +20,8 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from quorum.replay.synthetic.walk import write_bars
-from quorum.research.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
-from quorum.research.matrix.store import FILE
+from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
+from quorum.research.experiments.store import FILE
 
 INSTRUMENT = "BTC/USDT@sim"
 BOOK: dict[str, Any] = {

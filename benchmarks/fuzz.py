@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from benchmarks.fuzz_records import Forger
 from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from deploy.kafka.broker import Broker, free_port
-from quorum.envelope import envelope
+from quorum.streams.ops.command_envelope import envelope
 from quorum.schemas.base import NS_PER_MS, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode

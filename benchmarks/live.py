@@ -18,7 +18,7 @@ from rich.console import Console
 from benchmarks.live_load import FLIPS, WARM_FLIPS, book_file, flip
 from benchmarks.live_peers import SOURCES
 from deploy.kafka.broker import Broker
-from quorum.collector import gc_paused
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed

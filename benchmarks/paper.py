@@ -36,7 +36,7 @@ from urllib.request import Request, urlopen
 import numpy as np
 
 from benchmarks.live_load import FLIP_HZ, FLIPS, book_file, flip, tick
-from quorum import jit
+from quorum.runtime import jit
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline

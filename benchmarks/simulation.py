@@ -25,7 +25,7 @@ from functools import cache, partial
 from statistics import median
 from typing import TypeVar
 
-from quorum.console import Bar
+from quorum.display.console import Bar
 from quorum.schemas.topics import TOPICS
 from tests.system.bugs import BUGS, planted
 from tests.system.plan import plan_of

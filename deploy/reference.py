@@ -18,7 +18,7 @@ from typer.core import TyperOption
 
 from quorum.cli.commands import PANELS, all_commands
 from quorum.connectors.files.docstrings import event_docs, setting_docs
-from quorum.output import json_text
+from quorum.display.output import json_text
 from quorum.schemas import fields
 from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import BREAKERS

@@ -3,7 +3,7 @@
 Each public name is imported when it is first used, so `import quorum` loads neither numba nor Arrow.
 """
 
-TYPE_CHECKING = False  # not from typing: until `quorum.importpath` has run, a module may be a stranger's file
+TYPE_CHECKING = False  # not from typing: until `quorum.runtime.import_path` has run, a module may be a stranger's file
 
 _MODULES = {
     **dict.fromkeys(

@@ -17,7 +17,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.loading import require_series
 from quorum.agents.series.quoted import QUOTED
-from quorum.collector import gc_paused
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
@@ -28,7 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.market import DEPTH_IMBALANCE
-from quorum.storage.archive.sources import Archive, archived_inputs
+from quorum.archive.reader.sources import Archive, archived_inputs
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.model import predictor_of

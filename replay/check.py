@@ -21,8 +21,8 @@ from quorum.agents.series.checks import Check
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.loading import graph_of
-from quorum.collector import gc_paused
-from quorum.formats import moment
+from quorum.runtime.garbage_collection import gc_paused
+from quorum.display.formats import moment
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import AnalystSettings, Book, ConsensusSettings
@@ -33,7 +33,7 @@ from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.predictions import LATENCY_NS
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.strategies.compile import Compiled
 from quorum.strategies.confined import TOO_SLOW, bounded
 from quorum.strategies.guards import TOO_LONG, TOO_LONG_NESTED

@@ -16,12 +16,12 @@ from typing import Any, NoReturn
 import msgspec
 from msgspec.structs import replace
 
-from quorum import jit
+from quorum.runtime import jit
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.scan.marks import MarkedSpan
-from quorum.formats import moment
+from quorum.display.formats import moment
 from quorum.replay.exchange.carry import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event
@@ -37,7 +37,7 @@ from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.archive.records import RANKS
+from quorum.archive.reader.records import RANKS
 from quorum.storage.log import Log
 
 ARCHIVED = frozenset(

@@ -32,9 +32,9 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
-from quorum.storage.archive.actions import confirmed
-from quorum.storage.archive.files import Place
-from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
+from quorum.archive.reader.actions import confirmed
+from quorum.archive.reader.files import Place
+from quorum.archive.reader.sources import Archive, NoMarketDataError, open_archive
 from quorum.storage.history import bar_tables
 from quorum.storage.replayed import WarmUp
 

@@ -17,9 +17,9 @@ from loky import BrokenProcessPool, ProcessPoolExecutor
 from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
-from quorum import jit
+from quorum.runtime import jit
 from quorum.connectors.files.consent import Handover
-from quorum.importpath import make_safe, safe_variables
+from quorum.runtime.import_path import make_safe, safe_variables
 
 Task = TypeVar("Task")
 Result = TypeVar("Result")

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 from rich.progress import BarColumn, MofNCompleteColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
 
-from quorum.console import Bar
-from quorum.formats import moment
-from quorum.interrupt import stopped_by_interrupt
+from quorum.display.console import Bar
+from quorum.display.formats import moment
+from quorum.runtime.interrupt import stopped_by_interrupt
 from quorum.replay.settings import Progress, Reached
 
 if TYPE_CHECKING:

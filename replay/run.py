@@ -18,8 +18,8 @@ from shutil import rmtree
 import msgspec
 import pyarrow as pa
 
-from quorum import jit
-from quorum.collector import gc_paused
+from quorum.runtime import jit
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
@@ -37,7 +37,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.operations import failure_of
-from quorum.storage.archive.sources import Archive, open_archive
+from quorum.archive.reader.sources import Archive, open_archive
 from quorum.storage.log import DecisionLog, NoLog, open_log
 from quorum.storage.rundir import BOOK, LOG, RunDir, new_run
 from quorum.storage.trials import record_trials

@@ -12,7 +12,7 @@ import msgspec
 from quorum.connectors.store.protocol import place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.archive.files import Place
+from quorum.archive.reader.files import Place
 from quorum.storage.book.files import archive_of
 from quorum.storage.log import LogMode, log_sha256_of
 from quorum.storage.replayed import Replayed

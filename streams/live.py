@@ -20,7 +20,7 @@ from typing import Any, Literal
 import faust
 from faust.exceptions import ConsumerNotStarted
 
-from quorum.collector import freeze
+from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS

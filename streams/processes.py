@@ -23,7 +23,7 @@ from typing import NamedTuple, NoReturn
 from prometheus_client import Metric
 
 from quorum.connectors.files.consent import Handover
-from quorum.crashes import CRASHED, CRASHES, watch_threads
+from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring import logs, metrics
 from quorum.streams.monitoring.health import Health, PartStatus

@@ -11,8 +11,8 @@ from logging import getLogger
 from types import FrameType
 from typing import NoReturn
 
-from quorum import jit
-from quorum.crashes import CRASHED
+from quorum.runtime import jit
+from quorum.runtime.crashes import CRASHED
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 END_S = 20.0

@@ -14,9 +14,9 @@ from contextlib import closing, suppress
 from logging import getLogger
 from typing import Self
 
-from quorum import jit
-from quorum.collector import tune_collector
-from quorum.crashes import note_crash
+from quorum.runtime import jit
+from quorum.runtime.garbage_collection import tune_collector
+from quorum.runtime.crashes import note_crash
 from quorum.schemas.errors import QuorumError, UnprotectedError
 from quorum.streams.monitoring.health import Health
 

@@ -21,7 +21,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from benchmarks.realdata import REAL_DATA
-from quorum import jit
+from quorum.runtime import jit
 from quorum.connectors.environment import VARIABLES, WITHHELD, keys_in
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
 from tests.tiers import TIER, sized

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from quorum import jit
+from quorum.runtime import jit
 
 PATIENCE_S = 300.0
 """Longest wait, in seconds. Healthy tests need a fraction of it, even on a busy machine."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from quorum import priority
+from quorum.runtime import thread_priority
 
 
 def test_others_wait_only_during_urgent_work_and_keep_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
-    shared, waits, worked_s = priority.Priority(), list[float](), 0.0
-    monkeypatch.setattr(priority, "perf_counter", lambda: worked_s + sum(waits))
+    shared, waits, worked_s = thread_priority.Priority(), list[float](), 0.0
+    monkeypatch.setattr(thread_priority, "perf_counter", lambda: worked_s + sum(waits))
     monkeypatch.setattr(shared._free, "wait", waits.append)
     with pytest.raises(KeyError), shared.urgent():
         raise KeyError
@@ -19,4 +19,4 @@ def test_others_wait_only_during_urgent_work_and_keep_their_share(monkeypatch: p
         for _ in range(2_000):
             shared.give_way()
             worked_s += 0.001
-    assert sum(waits) / (worked_s + sum(waits)) == pytest.approx(priority.MAX_SHARE, abs=0.02)
+    assert sum(waits) / (worked_s + sum(waits)) == pytest.approx(thread_priority.MAX_SHARE, abs=0.02)

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 from unicodedata import category, normalize
 
-from quorum.formats import moment
+from quorum.display.formats import moment
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 
 MAX_TEXT_CHARS = 550

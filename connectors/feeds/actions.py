@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.feeds.settings import ActionsFeed
-from quorum.connectors.importers.actions import action_id, at_local_midnight, order_of
-from quorum.connectors.importers.raw import ROW
-from quorum.connectors.importers.run import read_batches
-from quorum.connectors.importers.settings import Settings, check_options
+from quorum.archive.importers.actions import action_id, at_local_midnight, order_of
+from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.run import read_batches
+from quorum.archive.importers.settings import Settings, check_options
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, FeedError
 from quorum.schemas.events.actions import ActionTaken

@@ -14,8 +14,8 @@ from msgspec import Struct
 
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.texts import TextPublisher
-from quorum.connectors.importers.raw import try_decode
-from quorum.connectors.importers.report import printable
+from quorum.archive.importers.raw import try_decode
+from quorum.archive.importers.report import printable
 from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.errors import FeedError
 

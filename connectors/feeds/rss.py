@@ -18,7 +18,7 @@ from xml.parsers import expat
 import feedparser
 from feedparser.encodings import convert_to_utf8
 
-from quorum.connectors.archive.tidy import address_id, content_id, text_hash
+from quorum.connectors.text_cleaning import address_id, content_id, text_hash
 from quorum.connectors.feeds.http import HttpFeed, read_body
 from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import RssFeed

@@ -14,7 +14,7 @@ from decimal import Decimal
 from itertools import product
 from typing import Literal, NamedTuple, Protocol
 
-from quorum.output import dollars
+from quorum.display.output import dollars
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.connectors.archive.tidy import tidied
+from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.models.answers import AnswerError
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.chat import Chat

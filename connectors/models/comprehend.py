@@ -18,7 +18,7 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from quorum.connectors.archive.tidy import tidied
+from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S, Emit

@@ -36,8 +36,8 @@ from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, Stop
 from quorum.schemas.events.execution import Booking, OrderAnswer
 from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.storage.archive.files import Place
-from quorum.storage.archive.sources import Input, archived_inputs, open_archive
+from quorum.archive.reader.files import Place
+from quorum.archive.reader.sources import Input, archived_inputs, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replayed import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, PREVIEW, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir

@@ -19,7 +19,7 @@ from quorum.replay.audit.replay import Repeated
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.storage.archive.files import Place
+from quorum.archive.reader.files import Place
 from quorum.storage.log import JOURNAL, NOT_AUDITABLE
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import BOOK, RunDir

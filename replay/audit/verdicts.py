@@ -25,7 +25,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.storage.archive.files import Place
+from quorum.archive.reader.files import Place
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import REPLAYED, RunDir

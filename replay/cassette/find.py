@@ -32,8 +32,8 @@ from quorum.replay.settings import Progress, Reached
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
-from quorum.storage.archive.files import Place
-from quorum.storage.archive.sources import Archive, open_archive
+from quorum.archive.reader.files import Place
+from quorum.archive.reader.sources import Archive, open_archive
 from quorum.storage.known import Known
 
 LIKELY_CALLS = 12

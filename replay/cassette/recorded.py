@@ -20,10 +20,10 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, BookError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.storage.archive.ahead import prefetch
-from quorum.storage.archive.files import EVERYTHING, Place, tables
-from quorum.storage.archive.listing import ALWAYS
-from quorum.storage.archive.locate import find_files
+from quorum.archive.reader.ahead import prefetch
+from quorum.archive.reader.files import EVERYTHING, Place, tables
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import find_files
 from quorum.storage.cassette import is_cassette, read_cassette
 from quorum.storage.rundir import BOOK, RunDir
 

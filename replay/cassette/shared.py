@@ -16,7 +16,7 @@ from quorum.replay.cassette.gateway import ReplayGateway, load_asked, parameters
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, check_voters
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.storage.archive.files import Place
+from quorum.archive.reader.files import Place
 
 MAX_KEPT_VERDICTS = 300_000
 """Number of verdicts, of 1 to 2 kB each, that are kept besides those that the current run uses."""

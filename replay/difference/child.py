@@ -14,9 +14,9 @@ from contextlib import suppress
 from subprocess import PIPE
 from typing import TypeVar
 
-from quorum.collector import gc_paused
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.connectors.environment import VARIABLES
-from quorum.importpath import safe_variables
+from quorum.runtime.import_path import safe_variables
 from quorum.schemas.errors import QuorumError
 from quorum.strategies.confined import limit
 

@@ -18,8 +18,8 @@ from quorum.replay.past import Past
 from quorum.replay.settings import Settings
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, QuorumError
-from quorum.storage.archive.files import Place
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.files import Place
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.replayed import Replayed, WarmUp, local_places
 
 FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"

@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive import folders as archive
+from quorum.archive import folders as archive
 from quorum.replay.synthetic import press
 from quorum.replay.synthetic.scenario import COMMON, GAPS, MINUTES, OWN, REGIME, TICKS, Scenario, day_start_ns
 from quorum.replay.synthetic.walk import (

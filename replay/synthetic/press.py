@@ -7,7 +7,7 @@ from typing import NamedTuple
 import numpy as np
 import pyarrow as pa
 
-from quorum.connectors.archive.folders import SCHEMAS
+from quorum.archive.folders import SCHEMAS
 from quorum.replay.synthetic import stories
 from quorum.replay.synthetic.scenario import MINUTES, PRESS, Scenario, day_start_ns
 from quorum.replay.synthetic.stories import Message

@@ -16,7 +16,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import ROW_GROUP_ROWS, SCHEMAS
+from quorum.archive.folders import ROW_GROUP_ROWS, SCHEMAS
 from quorum.schemas.base import NS_PER_MIN
 
 Floats = npt.NDArray[np.float64]

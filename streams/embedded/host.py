@@ -21,7 +21,7 @@ from typing import cast
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.connectors.files.trust import may_run_live
-from quorum.priority import urgent
+from quorum.runtime.thread_priority import urgent
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book

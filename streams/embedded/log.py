@@ -8,7 +8,7 @@ from itertools import chain, islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from quorum.priority import give_way
+from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import LogError

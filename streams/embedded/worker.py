@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from operator import attrgetter
 
-from quorum.collector import tune_collector
+from quorum.runtime.garbage_collection import tune_collector
 from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.embedded.host import Host

@@ -28,7 +28,7 @@ from quorum.agents.executor.protection import blocked_by
 from quorum.agents.executor.reconcile import unfinished
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
-from quorum.output import printable
+from quorum.display.output import printable
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument

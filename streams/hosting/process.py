@@ -84,7 +84,7 @@ class Process:
     def add_warm_up(self, archive: str, books: Sequence[Book]) -> None:
         """Add the part that gives the books the newest bars of an archive."""
         from quorum.connectors.store.protocol import place_of
-        from quorum.storage.archive.history import histories
+        from quorum.storage.warm_up_bars import histories
         from quorum.streams.ops.warmup import WarmUp
 
         def read() -> Iterator[HistoryGiven]:

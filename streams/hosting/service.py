@@ -11,8 +11,8 @@ from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorum.choices import one_of
-from quorum.collector import freeze
+from quorum.display.choices import one_of
+from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.topics import TOPIC_OF

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from quorum.connectors.lake.chains import Partition
-from quorum.connectors.lake.verify import threads
+from quorum.archive.lake.chains import Partition
+from quorum.archive.lake.verify import threads
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS
 from quorum.streams.kafka.lag import bounds_of

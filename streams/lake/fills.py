@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode

@@ -18,10 +18,10 @@ from typing import NamedTuple
 from confluent_kafka import KafkaException, Message
 from msgspec.structs import replace
 
-from quorum.connectors.lake.chains import Partition, read_settled
-from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
-from quorum.connectors.lake.records import segments_of
-from quorum.connectors.lake.verify import threads, verify
+from quorum.archive.lake.chains import Partition, read_settled
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.records import segments_of
+from quorum.archive.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import KafkaError, StoreError

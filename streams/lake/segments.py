@@ -14,9 +14,9 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.lake.layout import Fields, RawColumns
-from quorum.connectors.lake.links import Manifest
-from quorum.connectors.lake.manifests import Chain
+from quorum.archive.lake.layout import Fields, RawColumns
+from quorum.archive.lake.links import Manifest
+from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
 from quorum.streams.kafka.settings import Kafka

@@ -17,7 +17,7 @@ from typing import cast
 import msgspec
 from msgspec.structs import replace
 
-from quorum import formats
+from quorum.display import formats
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.connectors.voters import offline_voters
@@ -47,10 +47,10 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.topics import BOOKS, ORDERS, PROGRESS, TOPIC_OF
-from quorum.storage.archive.files import WRITTEN_MS, SourceFile, extent, tables
-from quorum.storage.archive.listing import ALWAYS
-from quorum.storage.archive.locate import LAKE, journal_files, lake_files
-from quorum.storage.archive.sources import Archive
+from quorum.archive.reader.files import WRITTEN_MS, SourceFile, extent, tables
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import LAKE, journal_files, lake_files
+from quorum.archive.reader.sources import Archive
 from quorum.storage.log import FileLog
 from quorum.storage.rundir import BOOK, new_run
 from quorum.streams.desk.bookhost import BookHost

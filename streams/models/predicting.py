@@ -17,7 +17,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.errors import BookError
 from quorum.schemas.topics import JOURNAL
-from quorum.storage.archive.history import CLOSED_NS, ROUND_THE_CLOCK
+from quorum.storage.warm_up_bars import CLOSED_NS, ROUND_THE_CLOCK
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import Author, LivePredictor
 from quorum.streams.eventlog import EventLog, Publisher

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TextIO
 
-from quorum.output import printable
+from quorum.display.output import printable
 
 CLIENT_LOG = logging.getLogger("librdkafka")
 """Logger for messages of the Kafka clients, which otherwise write to standard error directly."""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.changes import settings_sha256
 from quorum.connectors.files.trust import may_run_live
-from quorum.envelope import envelope
+from quorum.streams.ops.command_envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import check_book

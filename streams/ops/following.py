@@ -16,7 +16,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import original_of
-from quorum.formats import moment
+from quorum.display.formats import moment
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.shelf import Shelf
 from quorum.reports.timeline.timeline import BULKY, Timeline

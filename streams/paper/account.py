@@ -28,7 +28,7 @@ from msgspec.structs import astuple, replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
-from quorum.output import printable
+from quorum.display.output import printable
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of

@@ -20,7 +20,7 @@ from confluent_kafka import KafkaException, TopicPartition
 from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
 from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
 from quorum.connectors.models.provider import FREE, CallError
-from quorum.connectors.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
+from quorum.archive.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import KafkaError

@@ -18,7 +18,7 @@ from quorum.replay.settings import Progress, Settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, KafkaError
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.rundir import new_run
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.kafka.admin import create_topics, delete_topics

@@ -31,8 +31,8 @@ from quorum.schemas.events.operations import JournalProcessed, RecordRefused
 from quorum.schemas.events.verdicts import QuestionAsked, Response
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
-from quorum.storage.archive.records import RANKS
-from quorum.storage.archive.sources import Archive, archived_inputs
+from quorum.archive.reader.records import RANKS
+from quorum.archive.reader.sources import Archive, archived_inputs
 from quorum.streams.desk.progress import part_key, processed
 from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS

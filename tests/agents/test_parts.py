@@ -14,7 +14,7 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
-from quorum.replay.sweep import question_settings
+from quorum.research.experiments.sweep import question_settings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode, encode_lines

@@ -27,7 +27,7 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.rundir import RunDir
 from tests.api.serving import serving
 from tests.reports.timeline.truth import assert_equal, daily_profit

@@ -43,7 +43,7 @@ def declared_modules() -> frozenset[str]:
 
 def test_every_package_is_assigned_to_a_layer() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["importlinter"]["contracts"]
-    assert packages() == sorted(name for layer in contracts[0]["layers"] for name in layer.split(" | "))
+    assert [folder.removeprefix("quorum/") for folder in PACKAGES] == sorted(name for layer in contracts[0]["layers"] for name in layer.split(" | "))
 
 
 def test_every_third_party_import_is_declared() -> None:

@@ -11,7 +11,7 @@ from weakref import ProxyTypes
 
 import pytest
 
-from quorum import jit
+from quorum.runtime import jit
 from quorum.agents import desk, pipeline
 from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk

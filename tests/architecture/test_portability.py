@@ -11,11 +11,11 @@ UNIX_ONLY = re.compile(
     r"|\bos[.](?:fork|getuid|geteuid|killpg|pread|pwrite|setsid|sched_\w+)\b"
     r"|\bsignal[.](?:setitimer|SIG(?:ALRM|HUP|KILL|PROF|USR\d|VTALRM))\b"
 )
-WITH_A_WAY_FOR_WINDOWS = {"api/server.py", "connectors/files/locks.py", "replay/run.py", "strategies/confined.py"}
+WITH_A_WAY_FOR_WINDOWS = {"quorum/api/server.py", "connectors/files/locks.py", "replay/run.py", "quorum/strategies/confined.py"}
 NEEDS_UNIX = (
-    "testkit/drills/",
-    "api/work/jobs.py",  # refuses to start a job on Windows
-    "testkit/conformance/supervised.py",
+    "quorum/testkit/drills/",
+    "quorum/api/work/jobs.py",  # refuses to start a job on Windows
+    "quorum/testkit/conformance/supervised.py",
     "connectors/feeds/tail.py",
     "connectors/models/agent/child.py",
     "connectors/models/own/",  # Python voters and local models

@@ -39,7 +39,13 @@ def parse(text: str, path: str = "planted.py") -> Source:
 
 
 def packages() -> list[str]:
-    """Return the packages in `quorum`, which are links to the folders beside it."""
+    """Return the folder of each package in `quorum`, relative to the project's root."""
+    names = sorted(path.parent.name for path in (ROOT / "quorum").glob("*/__init__.py"))
+    return [name if name in linked() else f"quorum/{name}" for name in names]
+
+
+def linked() -> list[str]:
+    """Return the packages in `quorum` that are links to the folders beside it."""
     return sorted(path.name for path in (ROOT / "quorum").iterdir() if path.is_symlink())
 
 
@@ -58,7 +64,7 @@ def sources(folder: str) -> tuple[Source, ...]:
 def imports(source: Source) -> Iterator[tuple[int, str]]:
     """Yield the line and dotted name of every import in a source; `from a import b` gives `a.b`."""
     folder = source.path.split("/")[:-1]
-    package = ["quorum", *folder] if folder and folder[0] in packages() else folder
+    package = ["quorum", *folder] if folder and folder[0] in linked() else folder
     for node in source.statements:
         if isinstance(node, ast.Import):
             for name in node.names:

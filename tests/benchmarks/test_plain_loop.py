@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.speed import BOOK, INSTRUMENT
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import sweep
+from quorum.research.experiments.sweep import sweep
 from quorum.replay.synthetic.walk import write_bars
 
 

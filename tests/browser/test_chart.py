@@ -13,7 +13,7 @@ from threading import Event
 import pytest
 from playwright.sync_api import Page, expect
 
-from quorum.formats import number
+from quorum.display.formats import number
 from quorum.reports.pages import preview
 from quorum.reports.pages.outputs import finish
 from quorum.reports.timeline import reading

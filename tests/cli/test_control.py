@@ -16,7 +16,7 @@ from quorum.cli.cluster import send
 from quorum.cli.live.pending import trade_line
 from quorum.cli.ops import letters
 from quorum.cli.ops.letters import escaped, line_of
-from quorum.envelope import envelope
+from quorum.streams.ops.command_envelope import envelope
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused

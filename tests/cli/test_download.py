@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.backfill import venue
+from quorum.archive.backfill import venue
 from quorum.connectors.feeds.venue import TRAITS
 from quorum.schemas.base import NS_PER_MS
 from tests.cli.commands import CommandResult, quorum, refusal

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.research.matrix.store import FILE, Store
+from quorum.research.experiments.store import FILE, Store
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.strategies.confined import confined
 from tests.cli.commands import EXAMPLES, quorum, refusal
@@ -83,7 +83,7 @@ def test_a_voter_imports_nothing_through_an_empty_entry_of_pythonpath(monkeypatc
 
 def test_numba_takes_no_settings_from_the_working_directory() -> None:
     Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0\nnum_threads: 0")
-    for loading in ("import quorum.jit; quorum.jit.load_numba()", "import quorum.strategies.translate"):
+    for loading in ("import quorum.runtime.jit; quorum.runtime.jit.load_numba()", "import quorum.strategies.translate"):
         program = f"{loading}; import numba; print(numba.config.CACHE_DIR, numba.config.BOUNDSCHECK)"
         assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.formats import day
+from quorum.display.formats import day
 from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lessons import LessonProposed
 from quorum.storage.rundir import RunDir

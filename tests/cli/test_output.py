@@ -11,8 +11,8 @@ from io import StringIO
 from pathlib import Path
 from unittest.mock import patch
 
-from quorum.console import Bar, Console
-from quorum.output import data_output, guard_output, visible
+from quorum.display.console import Bar, Console
+from quorum.display.output import data_output, guard_output, visible
 from tests.architecture.tree import imports, sources
 from tests.cli.commands import SESSION, quorum
 
@@ -84,10 +84,10 @@ def test_auditing_a_forged_log_prints_no_control_character(tmp_path: Path) -> No
 
 
 def test_every_command_prints_through_the_guarded_console() -> None:
-    exempt = ("quorum/console.py", "quorum/output.py")
+    exempt = ("quorum/display/console.py", "quorum/display/output.py")
     found = [
         source.path
-        for source in sources("cli")
+        for source in sources("quorum/cli")
         if source.path not in exempt
         for _, name in imports(source)
         if name in ("rich.console.Console", "rich.progress.Progress", "rich.progress.track", "rich.print")

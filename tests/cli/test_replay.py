@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.crashes import CRASHED
+from quorum.runtime.crashes import CRASHED
 from quorum.schemas import errors
 from quorum.storage.newfolder import WRITING
 from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal

@@ -14,9 +14,9 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.processed.build import build
-from quorum.connectors.query import database
-from quorum.connectors.query.builtin import QUERIES
+from quorum.archive.processed.build import build
+from quorum.archive.sql import database
+from quorum.archive.sql.builtin import QUERIES
 from quorum.connectors.store.opening import open_store
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.conftest import on_servers

@@ -16,13 +16,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.archive import listing
+from quorum.archive import listing
 from quorum.connectors.files import parquet, unpacking
-from quorum.connectors.lake.chains import read_partition
-from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.records import read_table
-from quorum.connectors.processed.build import build
+from quorum.archive.lake.chains import read_partition
+from quorum.archive.lake.compact import compact
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.records import read_table
+from quorum.archive.processed.build import build
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.replay import _table_difference
 from quorum.schemas.errors import ArchiveError, StoreError

@@ -8,9 +8,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from quorum.formats import parse_iso
+from quorum.display.formats import parse_iso
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import SharedData
+from quorum.research.experiments.sweep import SharedData
 from quorum.reports.measures.curves import returns_per_year
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum

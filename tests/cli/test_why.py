@@ -29,7 +29,7 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.cassette import CassetteWriter
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, quorum, refusal

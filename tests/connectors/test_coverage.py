@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.folders import write
-from quorum.connectors.inspection.coverage import CELL_HOURS, Covered, cells, coverage, rows_in, series_name, shares
+from quorum.archive.folders import write
+from quorum.archive.inspection.coverage import CELL_HOURS, Covered, cells, coverage, rows_in, series_name, shares
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN
 from tests.replay.archives import BTC, DAY, archive, bar, table, trade, tweet
@@ -81,7 +81,7 @@ def test_the_name_of_a_series_includes_its_bar_interval(interval_ns: int, name: 
 
 
 def test_a_file_that_is_read_by_ranges_has_the_same_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.connectors.archive.listing.WHOLE_BYTES", 0)
+    monkeypatch.setattr("quorum.archive.listing.WHOLE_BYTES", 0)
     write(tmp_path, "bars", table("bars", [bar(minute=minute) for minute in range(70)]), "one")
     (found,) = coverage(FolderStore(tmp_path))
     assert found.rows.tolist() == [60, 10]

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from quorum.connectors.inspection.inventory import step_of, take_inventory
+from quorum.archive.inspection.inventory import step_of, take_inventory
 from quorum.connectors.store.protocol import FolderStore
 from tests.replay.archives import BTC, ETH, archive, bar, news, trade
 

@@ -7,7 +7,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.tidy import LIMITS, address_id, content_id, keyed_id, printable_part, text_hash, tidied
+from quorum.connectors.text_cleaning import LIMITS, address_id, content_id, keyed_id, printable_part, text_hash, tidied
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished
 

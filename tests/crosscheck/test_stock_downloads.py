@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.connectors.backfill.stocks import Stock, fetch_stock
+from quorum.archive.backfill.stocks import Stock, fetch_stock
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal

@@ -15,7 +15,7 @@ import yaml
 from quorum.streams.live import ROLES
 from quorum.streams.monitoring.metrics import REGISTRY
 from quorum.streams.monitoring.pages import NAMES_ENV
-from tests.architecture.tree import packages
+from tests.architecture.tree import linked
 
 ROOT = Path(__file__).parents[2]
 WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts"}
@@ -101,4 +101,4 @@ def test_the_dashboard_uses_only_existing_metrics() -> None:
 
 def test_the_docker_image_contains_every_package() -> None:
     patterns = (ROOT / ".dockerignore").read_text("utf-8").split()
-    assert {f"!{name}" for name in ("quorum", *packages())} <= set(patterns)
+    assert {f"!{name}" for name in ("quorum", *linked())} <= set(patterns)

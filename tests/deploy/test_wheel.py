@@ -11,14 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.architecture.tree import ROOT, packages, tracked_files
+from tests.architecture.tree import ROOT, linked, tracked_files
 
 pytestmark = pytest.mark.slow
 
 
 def shipped() -> list[str]:
     """Return the tracked files that belong in the wheel, relative to the repository."""
-    folders = {"quorum", *packages()}
+    folders = {"quorum", *linked()}
     return [name.as_posix() for path in tracked_files() if (name := path.relative_to(ROOT)).parts[0] in folders]
 
 
@@ -29,10 +29,10 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for name in (*shipped(), "pyproject.toml", "LICENSE", "NOTICE"):
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(ROOT / name, source / name)
-    for name in packages():
+    for name in linked():
         (source / "quorum" / name).write_text(f"../{name}", "utf-8")  # what git makes of a link on Windows
-    (source / "cli" / "book" / "__pycache__").mkdir()
-    (source / "cli" / "book" / "__pycache__" / "kernel.nbi").touch()
+    (source / "quorum" / "cli" / "book" / "__pycache__").mkdir()
+    (source / "quorum" / "cli" / "book" / "__pycache__" / "kernel.nbi").touch()
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--no-index"]
     subprocess.run([*build, "--wheel-dir", str(source / "dist"), str(source)], check=True)
     (wheel,) = (source / "dist").glob("*.whl")

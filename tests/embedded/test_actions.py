@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.actions import Actions
 from quorum.connectors.feeds.settings import ActionsFeed
-from quorum.formats import day
+from quorum.display.formats import day
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied, ActionTaken

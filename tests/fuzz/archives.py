@@ -20,10 +20,10 @@ import msgspec
 import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 
-from quorum.connectors.importers.run import import_files
-from quorum.connectors.importers.settings import Settings
+from quorum.archive.importers.run import import_files
+from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import QuorumError
-from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES
 from tests.fuzz.damage import damaged, search

@@ -13,10 +13,10 @@ from random import Random
 
 from confluent_kafka import Producer
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.layout import chain_folder
-from quorum.connectors.lake.links import Manifest, read_link
-from quorum.connectors.lake.verify import verify
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.layout import chain_folder
+from quorum.archive.lake.links import Manifest, read_link
+from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS, Event, market_id

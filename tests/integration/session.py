@@ -26,7 +26,7 @@ from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import FILL_TOPICS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
-from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back

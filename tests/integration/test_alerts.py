@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from deploy.kafka.broker import free_port
 from quorum.connectors.alerts.message import REPEAT
 from quorum.connectors.alerts.routes import load_routes
-from quorum.connectors.lake.links import Manifest
+from quorum.archive.lake.links import Manifest
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import StoreError

@@ -13,7 +13,7 @@ import pytest
 from confluent_kafka import Producer
 from faust.transport.consumer import Consumer
 
-from quorum.crashes import CRASHED
+from quorum.runtime.crashes import CRASHED
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk import app as application

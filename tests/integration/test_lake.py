@@ -10,9 +10,9 @@ import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from msgspec import structs
 
-from quorum.connectors.lake import records as lake_records
-from quorum.connectors.lake.kafkarecord import KafkaRecord, unpacked
-from quorum.connectors.lake.manifests import Chain
+from quorum.archive.lake import records as lake_records
+from quorum.archive.lake.kafkarecord import KafkaRecord, unpacked
+from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.codec import decode_own, encode

@@ -13,9 +13,9 @@ from typing import Any
 import pyarrow as pa
 import pytest
 
-from quorum.connectors.lake.columns import bar_events
-from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, bars_of
-from quorum.connectors.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
+from quorum.archive.lake.columns import bar_events
+from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
+from quorum.archive.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted

@@ -24,8 +24,8 @@ from confluent_kafka import Consumer, TopicPartition
 
 from benchmarks.faults import Tail
 from deploy.kafka.broker import Broker
-from quorum.connectors.importers.run import import_files
-from quorum.connectors.importers.settings import Settings
+from quorum.archive.importers.run import import_files
+from quorum.archive.importers.settings import Settings
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book

@@ -10,12 +10,12 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.lake.chains import read_partition
-from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.manifests import Chain
+from quorum.archive.lake.chains import read_partition
+from quorum.archive.lake.compact import compact
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
-from quorum.envelope import envelope
+from quorum.streams.ops.command_envelope import envelope
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError, KafkaError, StoreError
 from quorum.schemas.events.control import BookRetirementRequested

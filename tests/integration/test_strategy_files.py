@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka

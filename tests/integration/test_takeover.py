@@ -13,7 +13,7 @@ from urllib.request import urlopen
 import pytest
 
 from deploy.kafka.broker import free_port
-from quorum.crashes import CRASHED
+from quorum.runtime.crashes import CRASHED
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog

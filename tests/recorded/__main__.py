@@ -17,7 +17,8 @@ from contextlib import nullcontext
 from pathlib import Path
 from types import CodeType
 
-from quorum import agents, jit
+from quorum import agents
+from quorum.runtime import jit
 from tests.recorded.books import BOOKS, case_of
 from tests.recorded.digest import Digests, digests_of, read_record, trace, write_record
 from tests.recorded.host import Host

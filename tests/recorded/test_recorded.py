@@ -8,7 +8,7 @@ from hashlib import blake2b
 import pytest
 from msgspec.structs import replace
 
-from quorum import jit
+from quorum.runtime import jit
 from quorum.schemas import base
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested

@@ -16,13 +16,13 @@ import pytest
 from quorum.agents.series.bars import CLOSE
 from quorum.agents.series.dividends import Reinvested
 from quorum.agents.series.warmup import adopt
-from quorum.formats import moment
+from quorum.display.formats import moment
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import SharedData
+from quorum.research.experiments.sweep import SharedData
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.archive.history import histories
+from quorum.storage.warm_up_bars import histories
 from quorum.storage.book.files import load_book
 from quorum.storage.history import History
 from quorum.storage.rundir import RunDir

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.agents.common.frame import Frame
-from quorum.connectors.archive.folders import write
+from quorum.archive.folders import write
 from quorum.connectors.store import s3
 from quorum.connectors.store.cache import Mirror
 from quorum.connectors.store.opening import open_store
@@ -26,12 +26,12 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, StoreError
-from quorum.storage.archive import ahead
-from quorum.storage.archive.ahead import prefetch
-from quorum.storage.archive.files import EVERYTHING
-from quorum.storage.archive.listing import ALWAYS
-from quorum.storage.archive.locate import find_files
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader import ahead
+from quorum.archive.reader.ahead import prefetch
+from quorum.archive.reader.files import EVERYTHING
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import find_files
+from quorum.archive.reader.sources import open_archive
 from tests.connectors.lake.lakes import small_lake
 from tests.faultproxy import Fault, FaultProxy
 from tests.patience import wait_for
@@ -161,9 +161,9 @@ def test_fetches_only_the_needed_row_groups_and_columns_of_a_large_file(
 ) -> None:
     monkeypatch.setattr("quorum.connectors.store.cache.SMALL_BYTES", 1000)
     monkeypatch.setattr("quorum.connectors.store.ranges.GAP_BYTES", 100)
-    monkeypatch.setattr("quorum.storage.archive.files.WHOLE_BYTES", 10_000)
-    monkeypatch.setattr("quorum.storage.archive.reading.WHOLE_BYTES", 10_000)
-    monkeypatch.setattr("quorum.storage.archive.sources.WHOLE_BYTES", 10_000)
+    monkeypatch.setattr("quorum.archive.reader.files.WHOLE_BYTES", 10_000)
+    monkeypatch.setattr("quorum.archive.reader.reading.WHOLE_BYTES", 10_000)
+    monkeypatch.setattr("quorum.archive.reader.sources.WHOLE_BYTES", 10_000)
     chance = random.Random(3)
     rows = [(BTC, n, at, at, chance.random() + 1, chance.random() + 1, 1) for n in range(40_000) if (at := DAY + n)]
     path = tmp_path / "archive" / "ticks" / "year=2017" / "month=07" / "trades-1.parquet"
@@ -370,9 +370,9 @@ def test_rejects_an_invalid_cache_size(s3_lake: str, monkeypatch: pytest.MonkeyP
 
 READER = """
 import sys
-from quorum.storage.archive.files import EVERYTHING
-from quorum.storage.archive.locate import find_files
-from quorum.storage.archive.listing import ALWAYS
+from quorum.archive.reader.files import EVERYTHING
+from quorum.archive.reader.locate import find_files
+from quorum.archive.reader.listing import ALWAYS
 for file in find_files(sys.argv[1], *ALWAYS):
     print(file.name, __import__("hashlib").sha256(file.content()).hexdigest(), flush=True)
 """

@@ -19,7 +19,7 @@ from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.archive import sources
+from quorum.archive.reader import sources
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal

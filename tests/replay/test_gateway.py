@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive import folders as archive
+from quorum.archive import folders as archive
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

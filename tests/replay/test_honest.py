@@ -27,7 +27,7 @@ from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL
 from tests.replay.archives import BTC, DAY, archive, bar, trade, tweet

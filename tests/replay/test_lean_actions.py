@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from quorum.formats import moment
+from quorum.display.formats import moment
 from quorum.reports.projection import Projection
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested

@@ -16,7 +16,7 @@ from quorum.replay.audit.run import audit
 from quorum.replay.cassette import ask
 from quorum.replay.cassette.gateway import failed
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import ask_models, sweep
+from quorum.research.experiments.sweep import ask_models, sweep
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines, why_not_lines
 from quorum.reports.measures.outcome import Setting

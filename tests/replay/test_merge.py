@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from quorum.agents.common.frame import TRADE
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.archive.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
-from quorum.storage.archive.rows import Rows, series_code
+from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
+from quorum.archive.reader.rows import Rows, series_code
 from tests.replay.archives import BTC, ETH
 
 Tick = tuple[int, int, int]

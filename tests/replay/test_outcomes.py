@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.query.database import run_database
+from quorum.archive.sql.database import run_database
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings

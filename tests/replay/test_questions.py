@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum import jit
+from quorum.runtime import jit
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.desk import Desk
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -21,7 +21,7 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings, Sources
-from quorum.replay.sweep import book_with, settings_of, sweep
+from quorum.research.experiments.sweep import book_with, settings_of, sweep
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
     AnalystSettings,

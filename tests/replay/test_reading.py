@@ -9,9 +9,9 @@ import pytest
 
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.fields import MAX_INSTRUMENTS
-from quorum.storage.archive.files import EVERYTHING
-from quorum.storage.archive.locate import find_files
-from quorum.storage.archive.reading import RowReader
+from quorum.archive.reader.files import EVERYTHING
+from quorum.archive.reader.locate import find_files
+from quorum.archive.reader.reading import RowReader
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, table, trade
 
 FIRST = [trade(BTC, number, DAY + number // 2) for number in range(4)]

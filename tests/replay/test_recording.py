@@ -18,7 +18,7 @@ from quorum.replay.cassette.find import Span, estimate
 from quorum.replay.cassette.gateway import NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import SharedData, ask_models, book_with, settings_of
+from quorum.research.experiments.sweep import SharedData, ask_models, book_with, settings_of
 from quorum.reports.measures.answers import Coverage
 from quorum.reports.pages.results import Summary
 from quorum.schemas.book.voters import BudgetSettings, Caps

@@ -15,7 +15,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.streams.journal.intake import Intake
 from quorum.streams.records import Record
 from tests.connectors.lake.lakes import START_NS, fill, kafka_record

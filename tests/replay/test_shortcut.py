@@ -10,9 +10,9 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.replay import shortcut
+from quorum.research.experiments import sweep_shortcut
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import SharedData, book_with, settings_of, sweep
+from quorum.research.experiments.sweep import SharedData, book_with, settings_of, sweep
 from quorum.replay.synthetic.walk import Bars, bars_table
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import with_values
@@ -114,6 +114,6 @@ def test_leaves_unknown_settings_limits_and_overflows_to_the_core(setting: dict[
 
 def test_a_sweep_fails_if_the_core_does_not_confirm_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     settings, sources = settings_of({"venue.min_fee": [50, 60, 70, 80]}), market(tmp_path, 0)
-    monkeypatch.setattr(shortcut, "_has_only", lambda *_: True)
+    monkeypatch.setattr(sweep_shortcut, "_has_only", lambda *_: True)
     with pytest.raises(QuorumError, match="shortcut and a replay disagree"):
         list(sweep(BOOK, settings, sources, workers=1))

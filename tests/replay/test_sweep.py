@@ -12,7 +12,7 @@ import yaml
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings as RunSettings
 from quorum.replay.settings import Sources
-from quorum.replay.sweep import book_with, settings_of, sweep
+from quorum.research.experiments.sweep import book_with, settings_of, sweep
 from quorum.reports.measures.outcome import Outcome, SettingsWatch, ranked, without_effect
 from quorum.reports.measures.watch import Stop
 from quorum.reports.pages.results import Summary

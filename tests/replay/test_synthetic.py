@@ -12,8 +12,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.agents.text.lexicon import MOVE_CLAIMS, words
-from quorum.connectors.archive.columns import faults
-from quorum.connectors.archive.folders import SCHEMAS
+from quorum.archive.columns import faults
+from quorum.archive.folders import SCHEMAS
 from quorum.connectors.voters.lexicons import textblob_score, vader_score
 from quorum.replay.synthetic import Scenario, walk, write_archive, write_bars
 from quorum.replay.synthetic.market import CRASH_AT_MIN, CRASH_MIN, REBOUND_MIN, daily_bars

@@ -18,7 +18,7 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.history import bar_tables
 from tests.agents.builders import T0, at, bar

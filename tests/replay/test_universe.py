@@ -24,7 +24,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.book.files import build_book, load_book, trust_books
 from quorum.strategies.compile import Compiled
 from quorum.strategies.load import load

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 import quorum as api
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.replay.sweep import book_with
+from quorum.research.experiments.sweep import book_with
 from quorum.reports.cents import in_cents
 from quorum.reports.pages.attribution import attribute
 from quorum.reports.pages.results import read_results

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.reports.measures.caveats import cautions
 from quorum.schemas.book.parse import parse_book
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from tests.replay.archives import BTC, archive, bar, tweet
 
 VOTERS = {name: {"kind": name} for name in ("vader", "textblob", "trend")}

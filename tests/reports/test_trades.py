@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.desk import Desk
-from quorum.formats import iso
+from quorum.display.formats import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
 from quorum.research.imported.nautilus import read_nautilus

@@ -9,7 +9,7 @@ import yaml
 
 from quorum.agents.common.frame import Frame
 from quorum.schemas.book.book import Book
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from tests.cli.commands import EXAMPLES
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"

@@ -17,7 +17,7 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.research.sweeping import TABLE
+from quorum.research.experiments.sweep_runner import TABLE
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError, StoppedError

@@ -25,7 +25,7 @@ from quorum.schemas.events.control import (
     UnlockRequested,
 )
 from quorum.schemas.events.execution import OrderRequested
-from quorum.storage.archive.history import histories
+from quorum.storage.warm_up_bars import histories
 from quorum.storage.book.files import load_book, trust_books
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import LivePredictor

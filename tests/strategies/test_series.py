@@ -22,8 +22,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.archive.history import histories
-from quorum.storage.archive.sources import open_archive
+from quorum.storage.warm_up_bars import histories
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import build_book, read_settings
 from quorum.strategies.library import library
 from quorum.strategies.load import load

@@ -11,11 +11,11 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum import jit
+from quorum.runtime import jit
 from quorum.agents.indicators import averages
 from quorum.agents.series.evaluate import Interpreter
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.sweep import SharedData, book_with
+from quorum.research.experiments.sweep import SharedData, book_with
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book
 from quorum.schemas.book.breakers import BreakerSettings

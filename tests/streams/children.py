@@ -7,7 +7,7 @@ import threading
 from logging import getLogger
 from pathlib import Path
 
-from quorum.crashes import CRASHES
+from quorum.runtime.crashes import CRASHES
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 

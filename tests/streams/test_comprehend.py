@@ -10,7 +10,7 @@ import pytest
 
 from quorum.connectors.models.comprehend import cost
 from quorum.connectors.models.provider import FREE, CallError
-from quorum.connectors.processed.sentiment import LEXICONS
+from quorum.archive.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafkarecord import KafkaRecord
 from quorum.streams.lake import writer
 
 

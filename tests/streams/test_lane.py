@@ -9,10 +9,10 @@ import pyarrow as pa
 import pytest
 from confluent_kafka import Message
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.layout import Fields, raw_records, raw_table
-from quorum.connectors.lake.links import Manifest
-from quorum.connectors.lake.manifests import Chain
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.layout import Fields, raw_records, raw_table
+from quorum.archive.lake.links import Manifest
+from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from quorum.schemas.wire import Headers

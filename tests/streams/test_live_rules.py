@@ -18,8 +18,8 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
-from quorum.storage.archive.history import histories
-from quorum.storage.archive.sources import open_archive
+from quorum.storage.warm_up_bars import histories
+from quorum.archive.reader.sources import open_archive
 from quorum.strategies.runtime import live
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake, alert_about

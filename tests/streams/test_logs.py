@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.output import printable
+from quorum.display.output import printable
 from quorum.streams.monitoring.logs import (
     CLIENT_LOG,
     MAX_MESSAGES,

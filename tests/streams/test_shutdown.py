@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from quorum.crashes import CRASHED
+from quorum.runtime.crashes import CRASHED
 from quorum.streams.shutdown import SIGNALS, stop_on_signal
 from tests.architecture.tree import ROOT
 from tests.patience import PATIENCE_S

@@ -12,7 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum import crashes
+from quorum.runtime import crashes
 from quorum.schemas.errors import KafkaError
 from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.kafka.settings import Kafka

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.lake.columns import bar_events
-from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, bars_of
-from quorum.connectors.processed.sentiment import LEXICONS
+from quorum.archive.lake.columns import bar_events
+from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
+from quorum.archive.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import TweetPosted

@@ -15,9 +15,9 @@ from confluent_kafka import Message
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import RunningBook
-from quorum.connectors.lake.chains import read_partition
-from quorum.connectors.lake.records import segments_of
-from quorum.connectors.lake.verify import verify
+from quorum.archive.lake.chains import read_partition
+from quorum.archive.lake.records import segments_of
+from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book

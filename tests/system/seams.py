@@ -23,7 +23,7 @@ from typing import Any
 import confluent_kafka
 from confluent_kafka import admin
 
-from quorum.crashes import note_crash
+from quorum.runtime.crashes import note_crash
 from quorum.streams.kafka import records
 from quorum.streams.shutdown import end_process
 from tests.system import threads
@@ -32,11 +32,11 @@ from tests.system.kafka.consumer import Consumer
 from tests.system.kafka.producer import AdminClient, Producer
 
 PACKAGES = (
-    "quorum.envelope",
+    "quorum.streams.ops.command_envelope",
     "quorum.strategies.runtime",
     "quorum.streams.",
     "quorum.connectors.models",
-    "quorum.connectors.lake.",
+    "quorum.archive.lake.",
     "quorum.connectors.store.protocol",
 )
 IMPORTED_LATE = ("quorum.streams.models.gateway",)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.verify import verify
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.streams.lake.restore import records_in
 from quorum.testkit.venue.server import Request

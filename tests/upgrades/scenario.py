@@ -18,9 +18,9 @@ import pytest
 import yaml
 from confluent_kafka import Consumer, TopicPartition
 
-from quorum.connectors.lake.verify import verify
+from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
-from quorum.envelope import envelope
+from quorum.streams.ops.command_envelope import envelope
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged

@@ -19,7 +19,7 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.connectors.archive.tidy import tidied
+from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
 from quorum.connectors.models.budget import OverBudgetError
 from quorum.connectors.models.chat import Chat, Message, Turn

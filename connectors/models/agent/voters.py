@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum import formats
+from quorum.display import formats
 from quorum.connectors.files.consent import guard_keys
 from quorum.connectors.models.agent.server import POLL_S, serving
 from quorum.connectors.models.agent.session import Means, Session, StepError
@@ -29,7 +29,7 @@ from quorum.connectors.models.prompts import WITH_RESULTS, render, with_results
 from quorum.connectors.models.provider import name_of, quotable
 from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, no_opinion
-from quorum.importpath import safe_variables
+from quorum.runtime.import_path import safe_variables
 from quorum.schemas.base import base_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.verdicts import InstructionPart, VerdictRequested

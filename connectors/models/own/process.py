@@ -25,7 +25,7 @@ from quorum.connectors.files.consent import gets_keys, guard_keys
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.voters.protocol import NO_TURN, Answer, Opinion, no_opinion
-from quorum.importpath import safe_variables
+from quorum.runtime.import_path import safe_variables
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode

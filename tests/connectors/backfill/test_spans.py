@@ -3,8 +3,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.backfill.run import portions
-from quorum.connectors.importers.report import utc
+from quorum.archive.backfill.run import portions
+from quorum.archive.importers.report import utc
 from quorum.connectors.store.ranges import merged, missing_ranges
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from quorum.connectors.archive.tidy import address_id
+from quorum.connectors.text_cleaning import address_id
 from quorum.connectors.feeds.newsapi import NewsApi
 from quorum.connectors.feeds.settings import NewsApiFeed
 from quorum.schemas.base import NS_PER_S

@@ -11,8 +11,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorum.connectors.backfill.run import backfill
-from quorum.connectors.backfill.venue import Venue, connect
+from quorum.archive.backfill.run import backfill
+from quorum.archive.backfill.venue import Venue, connect
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed

@@ -11,7 +11,7 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.tidy import address_id, text_hash
+from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.connectors.feeds.rss import Rss, check_xml, parse
 from quorum.connectors.feeds.settings import RssFeed
 from quorum.schemas.base import NS_PER_S

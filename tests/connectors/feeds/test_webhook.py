@@ -14,7 +14,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.tidy import address_id
+from quorum.connectors.text_cleaning import address_id
 from quorum.connectors.feeds.settings import WebhookFeed
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, Webhook, sign
 from quorum.schemas.base import NS_PER_S

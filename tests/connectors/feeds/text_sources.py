@@ -15,7 +15,7 @@ from typing import Any
 
 import aiohttp
 
-from quorum.connectors.archive.tidy import address_id, text_hash
+from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.connectors.feeds.files import Files
 from quorum.connectors.feeds.newsapi import NewsApi
 from quorum.connectors.feeds.protocol import Feed

@@ -11,7 +11,7 @@ import pytest
 
 from quorum.agents.common.frame import Frame
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from tests.connectors.importers.files import TICKS, imported, rows, text_file
 from tests.replay.venue import COIN, book_of
 

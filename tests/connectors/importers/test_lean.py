@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.connectors.importers.settings import Settings
+from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
 from tests.connectors.importers.files import BARS, TICKS, imported, rows, text_file, zip_file
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from tests.connectors.importers.files import TICKS, imported, text_file
 from tests.replay.venue import COIN, book_of
 

@@ -8,8 +8,8 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.importers.measures import gaps
-from quorum.connectors.importers.report import utc
+from quorum.archive.importers.measures import gaps
+from quorum.archive.importers.report import utc
 from quorum.schemas.base import NS_PER_MIN
 
 COUNT = 60

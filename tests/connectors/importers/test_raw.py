@@ -8,8 +8,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.importers.raw import ROW, members, read_table
-from quorum.connectors.importers.report import Report
+from quorum.archive.importers.raw import ROW, members, read_table
+from quorum.archive.importers.report import Report
 from tests.connectors.importers.files import text_file
 
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.connectors.importers.run import import_files
-from quorum.connectors.importers.settings import Settings
+from quorum.archive.importers.run import import_files
+from quorum.archive.importers.settings import Settings
 from tests.connectors.importers.files import imported, rows
 
 pytestmark = pytest.mark.slow

@@ -11,10 +11,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.connectors.importers.earlier import REPORTS
-from quorum.connectors.importers.report import Report
-from quorum.connectors.importers.run import files_below, import_files
-from quorum.connectors.importers.settings import Settings
+from quorum.archive.importers.earlier import REPORTS
+from quorum.archive.importers.report import Report
+from quorum.archive.importers.run import files_below, import_files
+from quorum.archive.importers.settings import Settings
 from quorum.schemas.errors import ArchiveError
 from tests.connectors.importers.files import (
     BARS,

@@ -12,8 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.connectors.importers.report import Report
-from quorum.connectors.importers.settings import Settings
+from quorum.archive.importers.report import Report
+from quorum.archive.importers.settings import Settings
 from quorum.schemas.checks import check
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted

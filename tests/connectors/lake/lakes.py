@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
-from quorum.connectors.lake.manifests import Chain
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore, Listed
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import encode

@@ -6,11 +6,11 @@ import struct
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
 
-from quorum.connectors.lake.chains import read_settled
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.layout import raw_records
-from quorum.connectors.lake.links import Manifest
-from quorum.connectors.lake.records import read_table
+from quorum.archive.lake.chains import read_settled
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.layout import raw_records
+from quorum.archive.lake.links import Manifest
+from quorum.archive.lake.records import read_table
 from quorum.connectors.store.protocol import Store
 
 

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from quorum.connectors.lake.chains import read_partition
-from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.layout import chain_folder, compactions_folder
-from quorum.connectors.lake.links import Merge, Plan
-from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.verify import verify
+from quorum.archive.lake.chains import read_partition
+from quorum.archive.lake.compact import compact
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.layout import chain_folder, compactions_folder
+from quorum.archive.lake.links import Merge, Plan
+from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError

@@ -14,23 +14,23 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
-from quorum.connectors.lake import kafkarecord
-from quorum.connectors.lake import records as lake_records
-from quorum.connectors.lake.chains import read_partition
-from quorum.connectors.lake.columns import form_of, kind_of, of_events
-from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
-from quorum.connectors.lake.layout import raw_table, table_of
-from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import files_of, segments_of
+from quorum.archive.lake import kafkarecord
+from quorum.archive.lake import records as lake_records
+from quorum.archive.lake.chains import read_partition
+from quorum.archive.lake.columns import form_of, kind_of, of_events
+from quorum.archive.lake.compact import compact
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.layout import raw_table, table_of
+from quorum.archive.lake.manifests import Chain
+from quorum.archive.lake.records import files_of, segments_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
-from quorum.storage.archive.files import tables
-from quorum.storage.archive.locate import find_files
+from quorum.archive.reader.files import tables
+from quorum.archive.reader.locate import find_files
 from tests.agents import builders
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records

@@ -11,8 +11,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.manifests import Chain
+from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode

@@ -10,10 +10,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.connectors.lake import ticks
-from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
-from quorum.connectors.lake.layout import raw_table
-from quorum.connectors.lake.records import files_of
+from quorum.archive.lake import ticks
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.layout import raw_table
+from quorum.archive.lake.records import files_of
 from quorum.schemas.events.market import TradeTicked
 from tests.connectors.lake.lakes import START_NS, kafka_record, tick
 from tests.connectors.lake.odd import records

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from quorum.connectors.lake.chains import partitions_of, read_partition
-from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.links import Head
-from quorum.connectors.lake.verify import verify
+from quorum.archive.lake.chains import partitions_of, read_partition
+from quorum.archive.lake.compact import compact
+from quorum.archive.lake.links import Head
+from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError

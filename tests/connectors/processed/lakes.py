@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
-from quorum.connectors.lake.layout import raw_table
-from quorum.connectors.lake.records import files_of
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.layout import raw_table
+from quorum.archive.lake.records import files_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode

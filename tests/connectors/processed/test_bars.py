@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.columns import faults
-from quorum.connectors.archive.folders import SCHEMAS
-from quorum.connectors.lake.columns import bar_events
-from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, bars_of
+from quorum.archive.columns import faults
+from quorum.archive.folders import SCHEMAS
+from quorum.archive.lake.columns import bar_events
+from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.checks import check
 from tests.connectors.processed.trades import AT, COLUMNS, Trade, table, trade

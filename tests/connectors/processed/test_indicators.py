@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from quorum import indicators as ta
-from quorum.connectors.processed.build import build
-from quorum.connectors.processed.indicators import NAMES, build_indicators
-from quorum.connectors.query.database import lake_database
+from quorum.archive.processed.build import build
+from quorum.archive.processed.indicators import NAMES, build_indicators
+from quorum.archive.sql.database import lake_database
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
-from quorum.storage.archive.locate import find_files
+from quorum.archive.reader.locate import find_files
 from quorum.strategies.columns import STORED, IndicatorColumns
 from tests.agents.indicators.charts import chart, values
 from tests.connectors.processed.lakes import write_lake

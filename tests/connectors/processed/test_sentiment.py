@@ -8,7 +8,7 @@ from statistics import mean
 import pyarrow as pa
 import pytest
 
-from quorum.connectors.processed.sentiment import INTERVAL_NS, LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
+from quorum.archive.processed.sentiment import INTERVAL_NS, LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
 from quorum.connectors.voters.lexicons import vader_score
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import check

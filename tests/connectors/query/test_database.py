@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from quorum.connectors.processed.build import build
-from quorum.connectors.query.builtin import QUERIES
-from quorum.connectors.query.database import Database, lake_database, run_database
+from quorum.archive.processed.build import build
+from quorum.archive.sql.builtin import QUERIES
+from quorum.archive.sql.database import Database, lake_database, run_database
 from quorum.connectors.store.protocol import FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
 from tests.connectors.processed.lakes import write_lake

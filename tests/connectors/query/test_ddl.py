@@ -9,8 +9,8 @@ from typing import NamedTuple
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.processed.build import build
-from quorum.connectors.query.ddl import ddl, hive_type
+from quorum.archive.processed.build import build
+from quorum.archive.sql.ddl import ddl, hive_type
 from quorum.schemas.errors import StoreError
 from quorum.schemas.topics import TOPICS
 from tests.connectors.processed.lakes import write_lake

@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.connectors.query.database import Database, lake_database, run_database
-from quorum.connectors.query.tables import TABLES, sql_name
-from quorum.connectors.query.views import ENVELOPE, view_name
+from quorum.archive.sql.database import Database, lake_database, run_database
+from quorum.archive.sql.tables import TABLES, sql_name
+from quorum.archive.sql.views import ENVELOPE, view_name
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode

@@ -18,7 +18,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.streams.papers import History, progress_of

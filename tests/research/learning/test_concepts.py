@@ -7,7 +7,7 @@ import re
 import pytest
 
 from quorum.research.learning.data import concepts
-from quorum.storage.archive.sources import open_archive
+from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES
 

@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 
 from quorum.agents.common.frame import Floats
-from quorum.formats import number, percent
+from quorum.display.formats import number, percent
 from quorum.reports.measures.outcome import Outcome
-from quorum.research.matrix.experiment import Findings
-from quorum.research.matrix.folds import Folds, Holdout
-from quorum.research.matrix.plan import Window
-from quorum.research.matrix.scoring import chained
-from quorum.research.matrix.summary import median_path, out_of_sample
+from quorum.research.experiments.experiment import Findings
+from quorum.research.experiments.folds import Folds, Holdout
+from quorum.research.experiments.plan import Window
+from quorum.research.experiments.scoring import chained
+from quorum.research.experiments.summary import median_path, out_of_sample
 
 DAYS = 365
 MARKET = np.random.default_rng(0).normal(0.008, 0.04, DAYS)

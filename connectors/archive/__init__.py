@@ -1,1 +1,0 @@
-"""Archives: their layout and their content."""

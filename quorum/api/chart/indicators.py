@@ -1,0 +1,257 @@
+"""Finds the indicators that a book's rule reads, and computes them for its chart.
+
+They run over the whole loaded log with the rule's own code, so their values are those that the rule saw.
+"""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from quorum.agents import indicators as ta
+from quorum.agents.common.actions import delisting_times, without_splits
+from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.members import members_of
+from quorum.agents.series import bars as b
+from quorum.agents.series.define import Definition, Series
+from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter
+from quorum.agents.series.graph import table_graph, with_settings
+from quorum.agents.series.loading import rule_in
+from quorum.display.formats import span
+from quorum.runtime.thread_priority import give_way
+from quorum.reports.candles import Shares
+from quorum.reports.pages.chart import Box, Chart, Line, extremes
+from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.actions import ActionApplied
+from quorum.strategies.compile import Compiled
+from quorum.strategies.load import definition_of, load
+from quorum.strategies.runtime import require_trusted
+
+MAX_ZONES = 150
+"""Most zones of one indicator in a chart."""
+LIVE_ROWS, RUN_ROWS = 200, 1_000_000
+"""Number of market events that are evaluated at once. Between them, a live desk goes first."""
+MAX_LABEL = 24
+"""Length of a formula beyond which an indicator goes by the name of its parameter."""
+NEAR_PRICE = 0.3
+"""An indicator is drawn with the prices if half of its values are within this share of the close."""
+FIELDS = {
+    **dict.fromkeys(("bollinger", "keltner", "donchian"), "upper middle lower"),
+    **dict.fromkeys(("stochastic", "stoch_rsi"), "k d"),
+    "macd": "histogram line signal",
+    "aroon": "up down",
+    "supertrend": "line",
+    "ichimoku": "conversion base span_a span_b",
+    "market_structure": "trend",
+}
+"""What is drawn of the indicators that have several values."""
+ZONES = {
+    **dict.fromkeys(("fair_value_gap", "order_block"), "side top bottom"),
+    "trading_range": "active top bottom",
+    "amd": "phase top bottom",
+    "session": "active high low",
+}
+"""The field that is not 0 within a zone, and those of its edges."""
+NO_PRICES = frozenset("rsi mfi adx plus_di minus_di aroon stochastic stoch_rsi cci rank local_hour score of".split())
+"""What is made of these has its own pane, even if it happens to lie near the price."""
+COMBINING = frozenset("_add _subtract _multiply _divide crosses sign recent score".split())
+"""The series that these combine are drawn too."""
+COLD = "Indicators start at the first price here. The rule had seen earlier ones, so its values may differ at first."
+
+
+class Drawn(NamedTuple):
+    """An indicator's lines, or the three series of its zones, by field."""
+
+    fields: dict[str, Series]
+    is_zone: bool = False
+    guides: tuple[float, ...] = ()
+
+
+class Indicators:
+    """The indicators of one instrument under one book's settings. They follow a timeline as it grows."""
+
+    def __init__(self, timeline: Timeline, instrument: str, *, is_live: bool) -> None:
+        """Run the rule's file. Raises BookError unless it is trusted on this machine."""
+        if not timeline.has_all_prices:
+            raise BookError("only samples of the prices are known")
+        self.book, self.instrument, self._is_live = timeline.book, instrument, is_live
+        self._names, bar_s = tuple(each.id for each in self.book.instruments), self.book.features.bar_s
+        (drawn, every_s), self._drawn, self._notes = drawn_for(self.book), dict[str, Drawn](), list[str]()
+        for name, each in drawn.items():
+            try:
+                graph = table_graph(each.fields, self._names, bar_s, every_s)
+            except (TypeError, ValueError):  # it reads the position or dividends, or is no single number
+                graph = None
+            if graph and not graph.reads_texts and dict(graph.series).keys() <= timeline.market.series.keys():
+                self._drawn[name] = each
+            else:
+                self._notes.append(f"`{name}` is not drawn, because it is no number that the prices alone give.")
+        self._notes += [COLD] if self._drawn and timeline.began_warm else []
+        columns = {f"{name} {key}": one for name, each in self._drawn.items() for key, one in each.fields.items()}
+        graph = table_graph({"": ta.close} | columns, self._names, bar_s, every_s)
+        self._graph = graph = replace(graph, calendars=calendars(self.book), members=members_of(self.book))
+        self._evaluate = Interpreter(graph) if is_live else Compiled(graph)
+        self._state, self._forming, self._every_s = graph.initial(), graph.nothing_forming(), every_s or bar_s
+        self._table = np.full((2 + len(columns), 1), np.nan)
+        """By bar: its end in s, its close, and each series. The first column stands for the time before any bar."""
+        self._table[0], self._seq, self._lock = -np.inf, 0, asyncio.Lock()
+
+    async def draw(self, timeline: Timeline, chart: Chart) -> None:
+        """Catch up with the timeline, in a thread, and add lines and zones to a chart of it."""
+        first, market = timeline.priced[0], timeline.market
+        async with self._lock:
+            if self._drawn and self.instrument in self._names:
+                read = self._names if self._graph.in_step else (self.instrument,)
+                frame, self._seq = market.frame_after(self._seq, self._names, read)
+                actions = [x for x in timeline.of(ActionApplied) if x.action == "split"]
+                splits = [(name, *each) for name in read for each in Shares.of(actions, name, 0).splits]
+                delisted_at = delisting_times(timeline.of(ActionApplied), frame.instruments)
+                if len(frame):
+                    await asyncio.to_thread(
+                        self._advance, without_splits(frame, splits), delisted_at, first // NS_PER_S
+                    )
+            chart.notes += self._notes
+            if chart.candles.time_s and self._table.shape[1] > 1:
+                self._add_to(chart)
+
+    def _advance(self, frame: Frame, delisted_at: Ints, kept_from_s: int) -> None:
+        parts = [self._table[:, :1], self._table[:, self._table[0] >= kept_from_s]]
+        step = LIVE_ROWS if self._is_live else RUN_ROWS
+        for lo in range(0, len(frame), step):
+            give_way()
+            for bars, _ in self._graph.bars_in_time(frame.cut(lo, lo + step), self._forming, delisted_at):
+                results = self._evaluate(bars, self._state)
+                if results.failure:
+                    self._drawn, self._notes = {}, [f"The indicators failed: {results.failure}"]
+                    return
+                rows = results.table[:, BAR].astype(np.int64)
+                table = np.vstack([bars[rows, b.TIME] + self._every_s, results.table[:, SHOWN:].T])
+                parts.append(table[:, bars[rows, b.INSTRUMENT] == self._names.index(self.instrument)])
+        self._table = np.ascontiguousarray(np.hstack(parts))
+
+    def _add_to(self, chart: Chart) -> None:
+        (ends, close, *columns), times, unit = self._table, np.array(chart.candles.time_s), chart.shares.unit
+        before = int(ends.searchsorted(times[0], "right")) - 1
+        lasts = ends.searchsorted(times + chart.interval_s, "right") - 1
+        for name, each in self._drawn.items():
+            own, columns = columns[: len(each.fields)], columns[len(each.fields) :]
+            if each.is_zone:
+                _add_zones(chart, name, next(iter(each.fields)), *(x[before + 1 : lasts[-1] + 1] for x in (ends, *own)))
+                continue
+            is_price = all(map(_may_be_price, each.fields.values())) and _is_near(own[0], close)
+            for field, values in zip(each.fields, own, strict=True):
+                is_coarse = chart.interval_s > self._every_s and len(own) == 1 and not is_price
+                ranges = [extremes(pick, values, before, lasts).tolist() for pick in (np.fmin, np.fmax) if is_coarse]
+                shown = (values[lasts] / (unit if is_price else 1)).tolist()
+                label = f"{name} {field}".strip() if is_price else field
+                chart.lines.append(Line(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges))
+
+
+def _add_zones(chart: Chart, name: str, field: str, *columns: Floats) -> None:
+    """Add a box for each run of bars with the same zone, from the bar that confirmed it. A session's edges grow."""
+    ends, key, top, bottom = np.nan_to_num(columns)
+    changes = np.diff([key] if name.startswith("session") else [key, top, bottom], prepend=0, append=0).any(axis=0)
+    edges = np.flatnonzero(changes)
+    runs = np.column_stack([edges[:-1], edges[1:] - 1])[key[edges[:-1]] != 0]
+    if len(runs) > MAX_ZONES:
+        chart.crowded.append(name)
+        return
+    for lo, hi in runs:
+        kind = "neutral" if field != "side" else "bullish" if key[lo] > 0 else "bearish"
+        high, low = (float(each[hi] / chart.shares.unit) for each in (top, bottom))
+        chart.boxes.append(Box(kind, name, int(ends[lo]) - 1, int(ends[hi]) - 1, high, low))
+
+
+def _is_near(values: Floats, close: Floats) -> bool:
+    values, close = (each[:: len(close) // 1_000 + 1] for each in (values, close))
+    is_near = (abs(values - close) <= NEAR_PRICE * abs(close)) & (values != 1.0)  # a signal, beside EUR/USD
+    return bool(2 * is_near.sum() > np.isfinite(values).sum())
+
+
+def _may_be_price(value: object) -> bool:
+    return not isinstance(value, Series) or (_kind(value) not in NO_PRICES and all(map(_may_be_price, value.arguments)))
+
+
+def _kind(series: Series) -> str:
+    return series.definition if isinstance(series.definition, str) else series.definition.name
+
+
+def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
+    """Return what to draw by name, and the length of the rule's bars in s, or 0. Raises BookError."""
+    code, features = book.strategy.rule, book.features
+    if isinstance(code, str):
+        periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
+        return {f"ema({each})": Drawn({"": ta.ema(each)}) for each in periods}, 0
+    if code.files is not None:
+        raise BookError("the file of a @model may do anything, so the server does not run it")
+    require_trusted(code)
+    rule = rule_in(code, load(code))
+    given = dict(zip(rule.parameters, with_settings(rule(), book.strategy.settings).arguments, strict=True))
+    drawn: dict[str, Drawn] = {}
+    for name, value in given.items():
+        for n, (label, each) in enumerate(_parts(value, name)):
+            own = each._replace(guides=() if n or _kind(value) == "crosses" else tuple(_guides(rule, name, given)))
+            drawn[label] = own if own.guides else drawn.get(label, own)
+    return drawn, rule.every_s
+
+
+def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
+    """Yield what shows a parameter: itself, then the indicators that it combines. An inner series has no `name`."""
+    if not isinstance(value, Series) or (kind := _kind(value)) in ("position", "column"):
+        return
+    is_field = kind == "field" and _kind(value.arguments[0]) in (*FIELDS, *ZONES, "position", "every", "of")
+    if is_field or kind in ("across", "window"):
+        yield from _parts(value.arguments[0 if is_field else -1], name)
+    elif kind in ("every", "of"):
+        inner, detail = value.arguments
+        for label, each in _parts(inner, name):
+            fields = {key: Series(value.definition, (one, detail)) for key, one in each.fields.items()}
+            if not (each.is_zone and kind == "of"):
+                yield f"{label}, {detail if kind == 'of' else span(detail * NS_PER_S)}", each._replace(fields=fields)
+    elif kind in COMBINING and _label(value) != "adjusted_close":
+        yield from [(name, Drawn({"": value}))] if name and kind != "crosses" else ()
+        for part in value.arguments:
+            yield from _parts(part, "")
+    elif kind in ("market_structure", "liquidity_sweep") and not name:  # the levels say more than another pane
+        for swing in (ta.swing_high, ta.swing_low):
+            yield from _parts(swing(*value.arguments), "")
+    else:
+        listed = (FIELDS | ZONES).get(kind, "") if value.definition is getattr(ta, kind, None) else ""
+        record = getattr(value.definition, "defaults", {}).get("last")
+        fields = {key: getattr(value, key) for key in listed.split() or getattr(record, "_fields", [])}
+        label, is_zone = _label(value), bool(listed) and kind in ZONES
+        yield name if name and not is_zone and len(label) > MAX_LABEL else label, Drawn(fields or {"": value}, is_zone)
+
+
+def _label(value: object) -> str:
+    """Write a series as a strategy file would, without the inputs that are its defaults."""
+    if not isinstance(value, Series):
+        return f"{value:g}" if isinstance(value, float) else str(value)
+    if repr(value) == repr(ta.adjusted_close):  # `with_settings` has copied it
+        return "adjusted_close"
+    if isinstance(value.definition, str):
+        return ".".join(map(_label, value.arguments))
+    usual = [_label(each) for each in value.definition.defaults.values() if isinstance(each, Series)]
+    parts = [each for each in map(_label, value.arguments) if each not in (*usual, "None")]
+    return f"{_kind(value).lstrip('_')}({', '.join(parts)})"
+
+
+def _guides(rule: Definition, name: str, given: Mapping[str, Any]) -> Iterator[float]:
+    """Yield the numbers and settings that the rule compares a parameter with, such as 30 in `strength < 30`."""
+    for node in ast.walk(definition_of(rule.function)):  # type: ignore[arg-type]
+        sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
+        texts = list(map(ast.unparse, sides))
+        signs = (1,) if name in texts else (1, -1) if f"abs({name})" in texts else ()
+        for side, text in zip(sides, texts, strict=True):
+            number = given.get(text.removeprefix("-"), getattr(getattr(side, "operand", side), "value", None))
+            if isinstance(number, int | float):
+                yield from (float(sign * (-number if text[0] == "-" else number)) for sign in signs)

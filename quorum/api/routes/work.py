@@ -1,0 +1,202 @@
+"""Starts and keeps work: uploads, books, replays and paper books. Each job runs the commands that it shows."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from functools import partial
+from http import HTTPStatus
+from pathlib import Path
+from typing import Annotated, Any, Literal, get_args
+
+import msgspec
+from fastapi import APIRouter, Depends, FastAPI, HTTPException, Query, Request
+from pydantic import BaseModel, Field
+
+from quorum.api.errors import without_paths
+from quorum.api.routes.whatif import run_folder
+from quorum.api.security.login import Granted
+from quorum.api.sources import Sources
+from quorum.api.wire import Caller, Json, Served, require, returns
+from quorum.api.work.drafts import Draft, Planner, Word, check_name, free_name
+from quorum.api.work.jobs import Job, Jobs, Plan
+from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
+from quorum.replay.difference.changes import Changeable
+from quorum.schemas.errors import QuorumError
+from quorum.storage.rundir import BOOK
+from quorum.storage.study import STUDY
+
+OnDraft = Literal["replay", "estimate", "save", "paper"]
+
+
+@asynccontextmanager
+async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
+    workspace = app.state.sources.workspace
+    app.state.jobs = jobs = Jobs(Workspace(workspace), app.state.sources) if workspace else None
+    yield
+    if jobs:
+        await jobs.cancel(*jobs.listed)
+
+
+async def _jobs(request: Request, caller: Caller) -> object:
+    require(caller, "work")
+    if request.app.state.jobs is None:
+        raise QuorumError("this server keeps no work; start it with `quorum serve --workspace FOLDER`")
+    return request.app.state.jobs
+
+
+router = APIRouter(prefix="/api/v1", tags=["work"], lifespan=_lifespan)
+Working = Annotated[Jobs, Depends(_jobs)]
+
+
+class Bases(msgspec.Struct, frozen=True):
+    """What a draft can start from, besides a run."""
+
+    archives: list[str]
+    books: list[str]
+
+
+class Form(msgspec.Struct, frozen=True):
+    """A draft's choices, and for each action either its command lines or why it is not possible."""
+
+    options: Changeable
+    featured: list[str]
+    """The settings to show first."""
+    implied: dict[str, Any]
+    """Values that follow from the chosen models and rule."""
+    name: str
+    commands: dict[str, str] = {}
+    errors: dict[str, str] = {}
+
+
+class JobRequest(Draft):
+    """A draft, and what to do with it."""
+
+    action: OnDraft
+
+
+class Upload(BaseModel, extra="forbid"):
+    """The files in a request's body, and the options of `quorum import`."""
+
+    file: list[Word] = Field(min_length=1, max_length=200, description="Name of each file.")
+    size: list[Annotated[int, Field(ge=0)]] = Field(default=[], description="Bytes of each file but the last.")
+    name: Word = Field(default="", description="Of the new archive. Default: after the first file.")
+    instrument: Word = ""
+    tz: Word = ""
+    interval: Word = ""
+    time_format: Word = ""
+    time_is: Word = ""
+    decimal: Word = ""
+    symbol: Word = ""
+    key: Word = ""
+    source: Word = ""
+    max_lost_pct: Word = ""
+    map: Word = Field(default="", description="OURS=THEIRS, separated by commas.")
+
+
+@router.get("/workspace", **returns(Bases))
+def list_bases(jobs: Working) -> Json:
+    """List the archives and books of the workspace. Needs `work`, as do uploads and jobs."""
+    return Json(Bases(jobs.workspace.archives(), list(jobs.workspace.books())))
+
+
+@router.post("/archives", **returns(Job))
+async def upload(request: Request, jobs: Working, sent: Annotated[Upload, Query()]) -> Json:
+    """Import the files in the body, one after the other and at most 512 MiB in all, into a new archive."""
+    from quorum.archive.importers.symbols import ENDINGS  # noqa: PLC0415 - slow to import
+
+    for file in sent.file:
+        if not re.fullmatch(r"[\w^][\w .,()=+^@&!-]*", file) or file.lower() in (BOOK, STUDY):
+            raise QuorumError(f"{file!r} cannot be the name of a data file; rename it, with letters and digits")
+        if not ENDINGS.search(file):
+            raise QuorumError(f"{file} is no data file; choose a CSV, JSON, Parquet or zip file")
+    if len(sent.size) != len(sent.file) - 1:
+        raise QuorumError("give `size` once for each file but the last")
+    places = UPLOADS + "/{}", ARCHIVES + "/{}"
+    name = check_name(sent.name or free_name(sent.file[0].partition(".")[0], jobs.workspace, *places))
+    folder, archive = (each.format(name) for each in places)
+    options = [*sent.model_dump(exclude={"file", "size", "name", "map"}).items()]
+    options += [("map", each.strip()) for each in sent.map.split(",")]
+    command = ["import", *(f"{folder}/{file}" for file in sent.file), "--into", archive]
+    command += [f"--{option.replace('_', '-')}={value}" for option, value in options if value]
+    store = partial(_store, request.stream(), sent, jobs.workspace, jobs.workspace.root / folder)
+    return Json(await jobs.start(Plan("import", name, [command], [folder, archive]), store))
+
+
+async def _store(body: AsyncIterator[bytes], sent: Upload, workspace: Workspace, folder: Path) -> None:
+    """Split a body into its files. Raises QuorumError if it is too short or cannot be written."""
+    rest = b""
+    try:
+        await asyncio.to_thread(folder.mkdir, parents=True)
+        for name, size in zip(sent.file, [*sent.size, None], strict=True):
+            with (folder / name).open("xb") as file:
+                while file.tell() != size and (rest := rest or await anext(body, b"")):
+                    workspace.check_room()
+                    rest = rest[file.write(rest if size is None else rest[: size - file.tell()]) :]
+                if size not in (None, file.tell()):
+                    raise QuorumError(f"{name} is shorter than its `size`; send it again")
+    except OSError as error:
+        raise QuorumError(f"the upload cannot be stored: {error.strerror}") from None
+
+
+def _planner(draft: Draft, jobs: Jobs | None, sources: Sources) -> Planner:
+    run = run_folder(sources, draft.base) if draft.base.startswith(("run:", "live:")) else None
+    return Planner(draft, jobs.workspace if jobs else None, run)
+
+
+@router.post("/drafts", **returns(Form))
+def check_draft(request: Request, caller: Caller, sources: Served, draft: Draft) -> Json:
+    """Return what a draft may change, and the commands that a job would run for it. Changes nothing."""
+    if "work" not in caller.scopes:
+        require(caller, "replay")
+    planner = _planner(draft, request.app.state.jobs if "work" in caller.scopes else None, sources)
+    form = Form(planner.options, planner.featured(), planner.implied(), planner.name)
+    for action in get_args(OnDraft):
+        try:
+            form.commands[action] = planner.plan(action).text
+        except QuorumError as error:
+            form.errors[action] = without_paths(str(error), sources)
+    return Json(form)
+
+
+@router.post("/jobs", **returns(Job))
+async def start_job(jobs: Working, caller: Caller, sources: Served, body: JobRequest) -> Json:
+    """Replay a draft, estimate the cost of its questions, save it as a book, or start it on paper.
+
+    With `max_usd`, models are asked, which needs `spend`. A paper book needs `operate`, and stops with the server.
+    """
+    if body.action == "paper":
+        require(caller, "operate")
+    plan = await asyncio.to_thread(lambda: _planner(body, jobs, sources).plan(body.action))
+    if plan.spends:
+        require(caller, "spend")
+    return Json(await jobs.start(plan))
+
+
+@router.get("/jobs", **returns(list[Job]))
+async def list_jobs(jobs: Working) -> Json:
+    """List the jobs that are running or have recently ended, the newest first."""
+    return Json(list(reversed(jobs.listed.values())))
+
+
+@router.delete("/jobs/{job}", **returns(Job))
+async def cancel_job(jobs: Working, caller: Caller, job: str) -> Json:
+    """Stop a job and remove what it has written. Paid answers and the log of a paper book are kept."""
+    found = jobs.find(job)
+    if found.action == "paper":
+        require(caller, "operate")
+    await jobs.cancel(job)
+    return Json(found)
+
+
+@router.post("/jobs/{job}/link", **returns(str))
+async def paper_link(jobs: Working, caller: Caller, access: Granted, job: str) -> Json:
+    """Return a link that logs the caller's browser in to a paper book's page, with no more rights or time than here."""
+    found = jobs.find(job)
+    if caller.kind != "session":
+        raise HTTPException(HTTPStatus.FORBIDDEN, "only a browser gets a link; a token works there as it is")
+    if (found.action, found.status) != ("paper", "running") or not found.result:
+        raise QuorumError("this job has no page")
+    return Json(access.credentials.link(found.result, caller.name, caller.scopes, caller.signs_as, caller.expires_s))

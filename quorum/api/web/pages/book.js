@@ -1,0 +1,103 @@
+// A book over time. `seq` in the URL is the journal entry that is shown; without it, the page follows the newest.
+
+import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { adjust } from "../lib/route.js";
+import { badge, button, card, caveats, empty, heading, name, part, select } from "../parts/basics.js";
+import { eventList } from "../parts/events.js";
+import { server } from "../parts/frame.js";
+import {
+  bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, lockNotes, moneyBadge, statusBadge,
+} from "../parts/glance.js";
+import { resultCards, resultTiles } from "../parts/results.js";
+import { tradingChart, viewOf } from "../parts/trading-chart.js";
+import { isReady, pending, tradingCards } from "./book-chart.js";
+import { slider, timeForm } from "./book-slider.js";
+import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
+
+const GROUPS = ["decisions", "orders", "votes", "texts", "all"].map((group) => [group, format.words(group)]);
+const LISTED = 12;
+const PAINT_MS = 200; // a preview is painted before the server competes for the processor
+const FEW_INSTRUMENTS = 4;
+
+export async function bookPage(route) {
+  const { book, group = "decisions" } = route;
+  if (!book) return heading("Timeline", "No book is running.");
+  const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
+  const once = (what) => !isLive(book) && recent(bookPath(book, what), {}, Infinity);
+  const preview = await once("preview");
+  const readLog = () => new Promise((resolve) => setTimeout(resolve, PAINT_MS)).then(() => read("state"));
+  if (preview && !await isReady(`log ${book}`, readLog, 0)) return previewOf(route, preview);
+  // A run's moment is known in advance, so all that belongs to it is requested at once.
+  const [results, known] = await Promise.all([once("figures"), read("state", { seq: isLive(book) ? route.seq : null })]);
+  const { health, first_seq, last_seq, state: { instruments } } = known;
+  const seq = Math.min(Math.max(route.seq || last_seq, first_seq), last_seq);
+  const isPast = route.seq !== undefined && (health !== null || seq < last_seq);
+  const isFew = instruments.length <= FEW_INSTRUMENTS;
+  const readWhyNot = () => read("why-not", { seq, instrument: isFew ? null : route.instrument ?? instruments[0].instrument });
+  const reading = seq === known.state.seq ? Promise.resolve(known) : read("state", { seq });
+  const [moment, whyNot, { entries }, { chart, trade, tables, instrument }] = await Promise.all([
+    reading,
+    !route.trade && readWhyNot(),
+    read("events", { until: seq, group, limit: LISTED }),
+    reading.then((found) => tradingCards(route, found, isPast)),
+  ]);
+  const { state } = moment;
+  const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.status)] : badge("run");
+  const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
+  const happened = entries.filter(({ event }) => event.seq === state.seq);
+  const isListed = (id) => isFew || id === instrument;
+  const isWatched = (held) => health && (Number(held.quantity) || state.orders.some(({ order }) => order.key === held.instrument));
+  const listed = { ...state, instruments: state.instruments.filter((held) => isListed(held.instrument) || isWatched(held)) };
+  const others = [...server.live, ...server.runs];
+  return [
+    heading([name(bookName(book)), badges], period,
+      others.length > 1 && bookPicker("Book", bookChoices(others)),
+      timeForm(moment),
+      health && haltButtons(book, health),
+    ),
+    health && healthAlarm(health),
+    caveats(moment.caveats, results?.caveats),
+    results && resultTiles(results),
+    h("div.moment.stack", { class: isPast && "past" },
+      slider(moment, isPast),
+      !results && figures(book, state, isPast ? null : health),
+      haltNote(book, state),
+      health && !isPast && lockNotes(book, health),
+      h("div.workbench",
+        chart,
+        h("div.beside.stack", { tabindex: 0 }, trade || [
+          isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
+          positionsCard(state, listed.instruments, health), results && figures(book, state, null),
+          whyNotCard(whyNot || await readWhyNot(), state.instruments.length > 1), votesCard(listed), pendingCard(state),
+        ]),
+      ),
+      tables(),
+      h("div.part", logCard(entries, group, moment)),
+    ),
+    results && part("results", [results], () => resultCards(results)),
+  ];
+}
+
+/** Show what quorum/reports/pages/preview.py has written. A view that is chosen here stays once the log has been read. */
+function previewOf(route, { figures: results, chart: data }) {
+  const [{ book, instrument = data.instrument }, period] = [route, data.view];
+  return [
+    heading([name(bookName(book)), badge("run")], pending("Reading the log…")), caveats(results.caveats), resultTiles(results),
+    instrument === data.instrument &&
+      tradingChart({ data, view: viewOf(route, ...period, period[1]) ?? period, period, instruments: [] }),
+  ];
+}
+
+function logCard(entries, group, { state, first_seq }) {
+  const earlier = entries[0]?.event.seq - 1;
+  return card(
+    [
+      "Log",
+      select("Show", GROUPS, group, (chosen) => adjust({ group: chosen })),
+      button("Earlier", () => adjust({ seq: earlier }), { disabled: entries.length < LISTED || earlier < first_seq }),
+    ],
+    entries.length ? eventList(entries.toReversed(), state.seq) : empty("Nothing of this kind up to this moment."),
+  );
+}

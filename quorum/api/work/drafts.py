@@ -1,0 +1,314 @@
+"""Turns what a person has chosen on a form into command lines, and checks the book that these would write.
+
+A draft has numbers, switches and names from lists. It cannot spell a path, an address, a variable or code.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from contextlib import suppress
+from functools import cached_property, lru_cache
+from itertools import count, pairwise
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
+
+from quorum.api.work.jobs import Action, Plan
+from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
+from quorum.display.choices import one_of
+from quorum.connectors.files.strictyaml import parse_yaml
+from quorum.connectors.models.prices import check_own_prices
+from quorum.connectors.voters import VOTERS
+from quorum.replay.difference import changes
+from quorum.replay.difference.changes import Change, Changeable, ModelOption
+from quorum.reports.pages.compare import Finished
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.parse import with_values
+from quorum.schemas.errors import BookError
+from quorum.storage.book.copying import copied, settings_of_run
+from quorum.storage.book.files import written_settings
+from quorum.storage.book.fitting import Fitted, fitted_to
+from quorum.storage.book.overrides import assignments, environment_values
+from quorum.storage.book.starter import SCHEMA_FILE, book_yaml
+from quorum.storage.span import parse_span
+from quorum.strategies.library import library
+from quorum.strategies.runtime import require_trusted
+
+FIRST_RULE = "rsi_reversion"
+MAX_NAME = 60
+Word = Annotated[str, Field(max_length=100, pattern=r"^[^\x00-\x1f]*$")]
+Whole = Annotated[int, Field(ge=-(2**53), le=2**53)]
+
+
+def _one_error(value: object, validate: ValidatorFunctionWrapHandler) -> object:
+    """Replace a union's errors, of which the first would ask for a boolean whatever the setting is."""
+    try:
+        return validate(value)
+    except ValidationError:
+        raise ValueError("use a finite number, true, false, null or a line of up to 100 characters") from None
+
+
+class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False):
+    """What to do differently. Whatever is left out stays as it was."""
+
+    settings: dict[Word, Annotated[bool | Whole | float | Word | None, WrapValidator(_one_error)]] = Field(
+        default={}, max_length=500, description="New values by path.", examples=[{"risk.order_pct": 5}]
+    )
+    models: list[Word] | None = Field(default=None, max_length=32, description="All models that vote.")
+    rule: Word | None = Field(default=None, description="Name of a rule. Its parameters go into `settings`.")
+
+
+class Draft(WhatIfRequest):
+    """A book, as changes to something that exists."""
+
+    base: Word = Field(description="An archive or a book from /api/v1/workspace, or the id of a run.")
+    name: Word = Field(default="", description="Of the new book and run. Default: a free one.")
+    start: Word = Field(default="", description="Start of a replay, UTC: 2024-01-31.")
+    end: Word = Field(default="", description="End of a replay, exclusive.")
+    max_usd: float | None = Field(default=None, description="Most that models may cost. Without it, none is asked.")
+
+
+class Planner:
+    """The choices that a draft has, and the commands that carry it out. Methods read files and raise QuorumError."""
+
+    def __init__(self, draft: Draft, workspace: Workspace | None, run: Path | None) -> None:
+        """`run` is the folder of the draft's base, if that is a run."""
+        self._draft, self._workspace = draft, workspace
+        self.run = Finished.read(run) if run else None
+        self._files = workspace.rules() if workspace else {}
+        self._offered: dict[str, Any] = {name: {"kind": name} for name in VOTERS}
+        if self.run:
+            root, folder = workspace.root if workspace else Path.cwd(), self.run.folder
+            self._base, self._stem = self.run.book, draft.base.removeprefix("run:")
+            self._like = f"./{folder.relative_to(root)}" if folder.is_relative_to(root) else str(folder)
+        else:
+            self._like, self._stem = draft.base, Path(draft.base).stem
+            self._data = self._written()
+            self._base = self.workspace.book(self._data)
+            for name, model in self.workspace.models():
+                if re.fullmatch(r"[\w-]+", name):  # it becomes a part of a setting's path
+                    self._offered.setdefault(name, model)
+        self.options = self._options()
+        self.name = draft.name or free_name(self._stem, workspace, "{}.yaml", RUNS + "/{}")
+
+    @property
+    def workspace(self) -> Workspace:
+        """The workspace, for what cannot be done without it."""
+        if self._workspace is None:
+            raise BookError("this needs the scope work, and a server that was started with --workspace")
+        return self._workspace
+
+    def _written(self) -> dict[str, Any]:
+        """Return the settings of the base: those of a book, or those that `quorum new` fits to an archive."""
+        base, books = self._draft.base, self.workspace.books()
+        if one_of([*books, *self.workspace.archives()], base, "book or archive") in books:
+            return self.workspace.confined(written_settings(self.workspace.root / base))
+        rules, rule, folder = library() | self._files, self._draft.rule or FIRST_RULE, self.workspace.root / base
+        self._like, self._stem = "", f"{self._stem[:30]}-{rule.removesuffix('.py')}"
+        code, fitted = rules.get(rule), _fitted(folder, folder.stat().st_mtime_ns)
+        is_portfolio = code.has_portfolio if code else rule == "portfolio_vote"
+        rule = rule if code or is_portfolio else "ema_cross"  # any other name is checked as a change
+        text = book_yaml("new", fitted, "", base, file=base, rule=rule, has_portfolio=is_portfolio)
+        return dict(parse_yaml(text))
+
+    def _options(self) -> Changeable:
+        options = changes.changeable(self._base, self._files)
+        if not self.run and len(self._data["instruments"]) != len(self._base.instruments):  # a pattern shifts them
+            options.settings[:] = [each for each in options.settings if not each.setting.startswith("instruments.")]
+        known = {each.name for each in options.models}
+        kinds = {name: str(model.get("kind")) for name, model in self._offered.items() if name not in known}
+        options.models.extend(ModelOption(name, kind, False, kind not in VOTERS) for name, kind in kinds.items())  # noqa: FBT003
+        return options
+
+    def implied(self) -> dict[str, Any]:
+        """Return the settings that follow from other models or another rule, unless the draft sets them."""
+        models, implied = self._draft.models, dict[str, Any]()
+        if models and not len(models) / 2 < self._base.consensus.agree <= len(models):
+            implied["consensus.agree"] = len(models) // 2 + 1
+        if models == []:
+            implied["strategy.mode"] = "advisory"
+        elif self._draft.rule == "none" and self._base.strategy.mode == "advisory":
+            implied["strategy.mode"] = "consensus"
+        return implied
+
+    @cached_property
+    def _changes(self) -> dict[str, Any]:
+        """The draft as values by their paths in a book's file."""
+        draft, values = self._draft, dict[str, Any]()
+        changes.check_allowed(self._base, draft.settings)
+        if draft.rule is not None and draft.rule != self.options.rule:
+            values["strategy.rule"] = one_of([each.name for each in self.options.rules], draft.rule, "rule")
+            values |= {"strategy.with": {}} if self._base.strategy.settings else {}
+        if draft.models is not None:
+            known = [each.name for each in self.options.models]
+            values["analysts.models"] = [one_of(known, name, "model") for name in draft.models]
+        asked = [x for x in (*(draft.models or ()), draft.settings.get("analysts.screen")) if isinstance(x, str)]
+        used = [x for name in asked if isinstance(uses := self._offered.get(name, {}).get("uses"), list) for x in uses]
+        for name in (*asked, *map(str, used)):
+            if name in self._offered and name not in self._base.models:
+                values[f"models.{name}"] = self._offered[name]
+        values |= self.implied() | dict(sorted(draft.settings.items()))
+        if "rag" in values:
+            values["rag"] = {} if values["rag"] else None
+        for rule, row in BREAKERS.items():
+            defaults = {f"breakers.actions.{rule}": row.action, f"breakers.resets.{rule}": row.reset}
+            values |= {path: values[path] or default for path, default in defaults.items() if path in values}
+        return values
+
+    def plan(self, action: Action) -> Plan:
+        """Return the commands of an action, if the book that results may run."""
+        name, changed = check_name(self.name), self._changes
+        if self.run and action == "replay":
+            return self._what_if(changed)
+        if self.run and action != "save":
+            raise BookError("save the what-if as a book first")
+        book, file, commands, creates = self._base, self._like, [], []
+        if changed or action == "save" or not self._like:
+            book, file, base = self._new_book, f"{name}.yaml", self._draft.base
+            origin = (
+                ["--like", self._like] if self._like else ["--archive", base, "--rule", self._data["strategy"]["rule"]]
+            )
+            commands = [["new", file, *origin, *_set(changed)]]
+            schema = [] if self.workspace.is_taken(SCHEMA_FILE) else [SCHEMA_FILE]
+            creates = [*schema, f"{name}.instruments.yaml", file]
+        for code in book.code:
+            require_trusted(code)
+        if action == "save":
+            return Plan(action, name, commands, creates, (book,))
+        saved, settings = book, self._new_settings if commands else self._data
+        if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
+            book = self.workspace.book(settings := with_values(settings, variables))
+        spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
+        if spends or action == "estimate":
+            check_own_prices(book)
+        command = [*self._command(action, book, file), *(self._cap(book) if spends else ())]
+        creates += [f"{RUNS}/{name}"] if action == "replay" else []
+        if overrides := [value for option, value in pairwise(command) if option == "--set"]:
+            book = self.workspace.book(with_values(settings, assignments(overrides)))
+        name = book.name if action == "paper" else name
+        return Plan(action, name, [*commands, command], creates, (saved, book), spends)
+
+    @cached_property
+    def _new_book(self) -> Book:
+        return self.workspace.book(self._new_settings)
+
+    @cached_property
+    def _new_settings(self) -> dict[str, Any]:
+        """What `quorum new` will write. The values are read back from its options, as it will read them."""
+        data = copied(self._of_run(self.run) if self.run else self._data, self.name)
+        return with_values(data, assignments(_set(self._changes)[1::2]))
+
+    def _command(self, action: Action, book: Book, file: str) -> list[str]:
+        draft = self._draft
+        if action == "paper":
+            _check_paper(book, file, draft.max_usd)
+            return ["paper", file, "--port", "0"]
+        parse_span(draft.start or None, draft.end or None, ("start", "end"))
+        options = [word for pair in (("--from", draft.start), ("--to", draft.end)) if pair[1] for word in pair]
+        if book.asks_outside:
+            options += ["--cassette", self.workspace.confined({CASSETTE: CASSETTE})[CASSETTE]]
+        if action == "estimate":
+            if not book.asks_outside:
+                raise BookError("the book asks no model that costs money")
+            return ["models", "record", file, *options, "--estimate"]
+        may_ask = draft.max_usd is not None
+        if book.asks_outside and may_ask != (book.on_unrecorded == "ask"):
+            options += _set({"on_unrecorded": "ask" if may_ask else "fallback"})
+        return ["replay", file, *options, "--out", f"{RUNS}/{self.name}"]
+
+    def _cap(self, book: Book) -> list[str]:
+        """Return the option that limits spending. It never raises the book's own limit."""
+        usd = min(float(each) for each in (self._draft.max_usd, book.budget.per_run_usd) if each is not None)
+        if usd < 0:
+            raise BookError("max_usd must not be negative")
+        return _set({"budget.per_run_usd": usd})
+
+    def _what_if(self, changed: dict[str, Any]) -> Plan:
+        draft, before, rule = self._draft, self._base.analysts.models, changed.get("strategy.rule", "")
+        if draft.start or draft.end:
+            raise BookError("a what-if covers the period of its run; save it as a book to choose another")
+        settings, file = self.implied() | draft.settings, self._files.get(rule)
+        change = Change(settings=settings, models=draft.models, rule=None if file else rule or None)
+        after = changes.changed_book(self._base, change, file).analysts.models
+        options = [*(["--rule", rule] if rule else ()), *_set(settings)]
+        options += [f"--without={name}" for name in before if name not in after]
+        options += [f"--with={name}" for name in after if name not in before]
+        out = f"{RUNS}/{self.name}"
+        return Plan("replay", self.name, [["replay", self._like, *options, "--out", out]], [out], (self._base,))
+
+    def _of_run(self, run: Finished) -> dict[str, Any]:
+        """Return a run's settings. It may be a stranger's, so it brings no address or price into the workspace."""
+        data, known = settings_of_run(run.folder, self.workspace.root), [each for _, each in self.workspace.models()]
+        for name, model in run.book.models.items():
+            if model.is_hosted and not any(_is_same(each, model) for each in known):
+                raise BookError(f"models.{name} is in no book of the workspace; read it, then use `quorum new --like`")
+        return data
+
+    def featured(self) -> list[str]:
+        """Return the few settings that matter most: size, exits and costs, the vote, and the limits that were met."""
+        book, models = self._base, self._draft.models
+        paths = ["risk.max_exposure_pct" if book.has_portfolio else "risk.order_pct", "risk.max_position_pct"]
+        paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.target_atr"]
+        paths += ["venue.taker_bps", "instruments.0.shortable" if len(book.instruments) == 1 else "features.bar_s"]
+        if (self._draft.rule or self.options.rule) == "ema_cross":
+            paths += ["features.ema_fast", "features.ema_slow"]
+        if book.analysts.models if models is None else models:
+            paths += ["strategy.mode", "consensus.agree", "analysts.every_min"]
+        if self.run:
+            risk = self.run.summary.risk
+            paths += [f"breakers.{BREAKERS[rule].setting}" for rule in risk.breakers if rule in BREAKERS]
+            paths += [f"risk.{word}" for word in re.findall(r"\w+", " ".join(risk.rejected))]
+        known = {each.setting for each in self.options.settings}
+        return [path for path in dict.fromkeys(paths) if path in known]
+
+
+def _is_same(written: dict[str, Any], model: msgspec.Struct) -> bool:
+    """Compare a model with one in a file, apart from its latency, whose default depends on the book."""
+    with suppress(msgspec.ValidationError):
+        return msgspec.convert(written | {"latency_ms": 0}, type(model)) == msgspec.structs.replace(model, latency_ms=0)
+    return False
+
+
+def _check_paper(book: Book, file: str, max_usd: float | None) -> None:
+    from quorum.streams.embedded.store import books_folder  # noqa: PLC0415 - slow to import
+
+    if book.accounts:
+        raise BookError(f"{file} names real accounts, which a page never trades; a saved copy has none")
+    if (books_folder() / book.name).exists():  # its log decides what runs, and may have accounts or paid models
+        raise BookError(f"name: {book.name} has traded before; save a copy, or continue it with `quorum paper {file}`")
+    if any(each.id.endswith("@file") for each in book.instruments):
+        raise BookError("no venue has live prices of this data; import it as an instrument such as BTC/USDT@binance")
+    if book.asks_outside and max_usd is None:
+        raise BookError("max_usd: say how much the models may cost before they are no longer asked")
+
+
+@lru_cache(maxsize=16)
+def _fitted(archive: Path, _version: int) -> Fitted:
+    return fitted_to(str(archive), ())
+
+
+def _set(values: dict[str, Any]) -> list[str]:
+    """Return the options that set these values. A text is quoted unless it is one word, so it stays a text."""
+    written = {path: re.sub(r'^"([a-z_]+)"$', r"\1", json.dumps(value)) for path, value in values.items()}
+    return [word for path, value in written.items() for word in ("--set", f"{path}={value}")]
+
+
+def check_name(name: str) -> str:
+    """Return a name that suits a book, a file and an argument. Raises BookError otherwise."""
+    if len(name) > MAX_NAME or not re.fullmatch(r"[a-z0-9]+(-[a-z0-9]+)*", name):
+        raise BookError(f"name: use up to {MAX_NAME} lower-case letters and digits, with hyphens between words")
+    return name
+
+
+def free_name(wanted: str, workspace: Workspace | None, *places: str) -> str:
+    """Return a valid name like `wanted` under which none of the `places` exists."""
+    stem = re.sub(r"[^a-z0-9]+", "-", wanted.lower())[: MAX_NAME - 6].strip("-") or "new"
+    if workspace is None:
+        return f"{stem}-what-if"[-MAX_NAME:].strip("-")
+    plain = re.sub(r"-\d\d?$", "", stem)
+    names = (stem if n == 1 else f"{plain}-{n}" for n in count(1))
+    return next(name for name in names if not any(workspace.is_taken(each.format(name)) for each in places))

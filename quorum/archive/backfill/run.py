@@ -1,0 +1,249 @@
+"""Fetches the missing history of a market into an archive, several portions at a time.
+
+A portion is one month of bars or one hour of trades. Its files are written once it is complete, and then it is recorded
+as complete. An interrupt therefore loses only the portions in progress, and a resumed run produces the same bytes as an
+uninterrupted one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+from msgspec.structs import replace
+
+from quorum.archive.columns import Ints
+from quorum.archive.folders import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
+from quorum.archive.listing import ArchiveFile, read_columns
+from quorum.archive.backfill.overlap import check_overlap
+from quorum.archive.backfill.state import BackfillRequest, CompletedSpans, Span
+from quorum.archive.backfill.venue import Trade, Venue
+from quorum.connectors.feeds.venue import Candle, together
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.examine import examine
+from quorum.archive.importers.measures import gaps
+from quorum.archive.importers.raw import with_positions
+from quorum.archive.importers.report import Dropped, Gaps, Report
+from quorum.archive.importers.settings import Settings
+from quorum.connectors.store.protocol import Store
+from quorum.connectors.store.ranges import missing_ranges
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, market_id
+from quorum.schemas.errors import VenueError
+
+PORTIONS = 4
+"""Number of portions fetched concurrently. They are held in memory, and lost on an interrupt."""
+SIDES = {"buy": 1, "sell": -1}
+EARLIEST_MS = NS_PER_DAY // NS_PER_MS
+"""Time from which on an exchange is asked for its oldest candle."""
+FUNDING_MIN = 480
+"""The longest time between two funding payments at the large venues."""
+Progress = Callable[[int], None]
+"""Called with the additional time span that is done, in ns."""
+
+
+@dataclass
+class Outcome:
+    """Result of a backfill."""
+
+    begins_ns: int
+    """Start of the exchange's own data, or of the requested time if that is later."""
+    fetched: list[Span] = field(default_factory=list)
+    rows: int = 0
+    """Number of rows added to the archive."""
+    dropped: dict[str, Dropped] = field(default_factory=dict)
+    files: int = 0
+    gaps: Gaps | None = None
+    """Gaps in the whole requested time, whether fetched now or earlier."""
+    why_not_compared: str = ""
+    """Why the stored bars could not be compared with the exchange's."""
+
+
+async def backfill(
+    venue: Venue, store: Store, request: BackfillRequest, progress: Progress = lambda _: None
+) -> Outcome:
+    """Fetch what is missing. Raises VenueError, ArchiveError or StoreError; portions completed by then are kept."""
+    venue.check(request.kind, request.timeframe)
+    if request.kind == "bars":  # a span that is recorded as complete is never fetched again
+        until_ns = await venue.final_until(request.timeframe, request.until_ns, request.interval_ns)
+        if until_ns <= request.since_ns:
+            raise VenueError(f"{venue.name}: no candle of the requested time is final yet; try again later")
+        request = replace(request, until_ns=until_ns)
+    completed, outcome = CompletedSpans(store, request), Outcome(request.since_ns)
+    job = _Job(venue, store, request, completed, outcome, progress)
+    if missing := missing_ranges([(request.since_ns, request.until_ns)], completed.spans):
+        begins_ns = min(await _first_available_ns(venue, request), request.until_ns)
+        if missing[0][0] == request.since_ns:
+            outcome.begins_ns = max(request.since_ns, begins_ns)
+        spans = [(max(lo, begins_ns), hi) for lo, hi in missing if hi > begins_ns]
+        if spans and request.kind == "bars":
+            outcome.why_not_compared = await check_overlap(venue, store, request)
+        progress(request.until_ns - request.since_ns - sum(hi - lo for lo, hi in spans))
+        work = iter([portion for span in spans for portion in portions(span, request.kind)])
+        await together(job.run(work) for _ in range(PORTIONS))
+    units = {"bars": f"bars of {request.interval_ns / NS_PER_S:g} s", "funding": "funding rates"}
+    outcome.gaps = gaps(job.numbers(), units.get(request.kind, "trade ids"))
+    return outcome
+
+
+def portions(span: Span, kind: str) -> list[Span]:
+    """Split a span at the beginning of each UTC month, or for trades of each hour."""
+    lo, hi = span
+    first, last = np.array([lo, hi - 1], "datetime64[ns]").astype(f"datetime64[{'h' if kind == 'trades' else 'M'}]")
+    borders = np.arange(first + 1, last + 1).astype("datetime64[ns]").astype(np.int64).tolist()
+    return list(pairwise([lo, *borders, hi])) if lo < hi else []
+
+
+async def _first_available_ns(venue: Venue, request: BackfillRequest) -> int:
+    """Return where the exchange's own data begins. Earlier years are neither requested nor recorded as complete."""
+    if request.kind == "funding":
+        return 0
+    if request.kind == "trades":
+        return (await venue.first_trade() or 0) * NS_PER_MS
+    first = await venue.first_candle(request.timeframe, EARLIEST_MS)
+    return 0 if first is None else first * NS_PER_MS + request.interval_ns
+
+
+def _first_open(since_ns: int, interval_ns: int) -> int:
+    """Return the opening time of the first bar that closes at or after a time."""
+    return -(-(since_ns - interval_ns) // interval_ns) * interval_ns
+
+
+def _funding_numbers(times: Ints) -> Ints:
+    """Number a span's start, its rates and its end, skipping a number for each missing rate.
+
+    Venues change a market's interval, so each wait is measured by the longer of the waits before and after it.
+    """
+    waits = np.diff((times + NS_PER_MIN // 2) // NS_PER_MIN)
+    waits[0] += 1  # a rate at the very start belongs to the span
+    between = np.pad(waits[1:-1], 2)
+    beside = np.maximum(between[:-2], between[2:])[: len(waits)]
+    return np.append(0, np.cumsum(-(-waits // np.where(beside, np.minimum(beside, FUNDING_MIN), FUNDING_MIN))))
+
+
+@dataclass
+class _Job:
+    """One backfill. Several calls of `run` share its portions."""
+
+    venue: Venue
+    store: Store
+    request: BackfillRequest
+    completed: CompletedSpans
+    outcome: Outcome
+    progress: Progress
+
+    async def run(self, work: Iterator[Span]) -> None:
+        """Process portions until none is left."""
+        fetch = {"bars": self._bars, "trades": self._trades, "funding": self._funding}[self.request.kind]
+        for portion in work:
+            self._save(portion, await fetch(portion))
+
+    def numbers(self) -> Iterator[tuple[Ints, Ints]]:
+        """Read the rows back, and yield their consecutive numbers with their times, file by file.
+
+        Bars and rates are enclosed by the numbers that come before and after them, so that gaps at the ends count.
+        """
+        request, ends = self.request, np.array([self.outcome.begins_ns, self.request.until_ns])
+        if request.kind == "trades":
+            yield from self._stored("number")
+        elif request.kind == "funding":
+            times = np.sort(np.concatenate([ends, *(at for at, _ in self._stored("observed_at"))]))
+            yield _funding_numbers(times), times
+        else:
+            step = request.interval_ns
+            yield (ends[:1] - 1) // step - 1, ends[:1]
+            yield from ((opened // step, at) for opened, at in self._stored("number"))
+            yield (ends[1:] - 1) // step, ends[1:]
+
+    def _stored(self, column: str) -> Iterator[tuple[Ints, Ints]]:
+        for lo, hi in portions((self.outcome.begins_ns, self.request.until_ns), self.request.kind):
+            for file in self._files(lo):
+                table = read_columns(self.store, file, sorted({"observed_at", column}))
+                at = table["observed_at"].to_numpy()
+                inside = (at >= lo) & (at < hi)
+                yield table[column].to_numpy()[inside], at[inside]
+
+    async def _bars(self, portion: Span) -> list[Any]:
+        step = self.request.interval_ns
+        opens, until = (_first_open(at, step) for at in portion)
+        width = self.venue.page * step
+        answers = await together(self._candles(at, min(at + width, until)) for at in range(opens, until, width))
+        candles = [candle for answer in answers for candle in answer]
+        opened = np.array([candle[0] for candle in candles], np.int64) * NS_PER_MS
+        values = ([candle[place] for candle in candles] for place in range(1, 6))
+        return [opened, opened + step, opened + step, *values, [step] * len(candles)]
+
+    async def _candles(self, opens: int, until: int) -> list[Candle]:
+        step = self.request.interval_ns // NS_PER_MS
+        found = await self.venue.candles(self.request.timeframe, opens // NS_PER_MS, until // NS_PER_MS, step)
+        self.progress(until - opens)
+        return found
+
+    async def _trades(self, portion: Span) -> list[Any]:
+        found: list[Trade] = []
+        at, until = portion
+        async for page in self.venue.trades(at // NS_PER_MS, until // NS_PER_MS):
+            found += page
+            reached = max((trade["timestamp"] for trade in page), default=0) * NS_PER_MS
+            if reached > at:
+                self.progress(reached - at)
+                at = reached
+        self.progress(until - at)
+        try:
+            number = np.array([int(trade["id"]) for trade in found], np.int64)
+        except (TypeError, ValueError, OverflowError):
+            raise VenueError(
+                f"{self.venue.name}: its trade ids are not integers, so its trades cannot be fetched"
+            ) from None
+        made = np.array([trade["timestamp"] for trade in found], np.int64) * NS_PER_MS
+        values = ([trade[name] for trade in found] for name in ("price", "amount"))
+        return [number, made, made, *values, [SIDES.get(trade["side"], 0) for trade in found]]
+
+    async def _funding(self, portion: Span) -> list[Any]:
+        found = await self.venue.funding(portion[0] // NS_PER_MS, portion[1] // NS_PER_MS)
+        self.progress(portion[1] - portion[0])
+        times = [at * NS_PER_MS for at, _ in found]
+        return [
+            [market_id(self.request.instrument, "funding", at) for at in times],
+            times,
+            times,
+            [rate for _, rate in found],
+        ]
+
+    def _save(self, portion: Span, columns: list[Any]) -> None:
+        """Write a portion to the archive, merged with existing rows of its month or hour, and record it as complete.
+
+        `columns` are the archive's, except the key. The exchange has no receive times, so both times are the same.
+        """
+        request, outcome, schema = self.request, self.outcome, SCHEMAS[self.request.kind]
+        place, files = schema.get_field_index("key"), self._files(portion[0])
+        columns.insert(place, [request.instrument] * len(columns[0]))
+        fetched = pa.table(columns, schema=schema.set(place, pa.field("key", pa.string())))
+        table = pa.concat_tables([*(read_columns(self.store, file, schema.names) for file in files), fetched])
+        report = Report(source=request.source, kind=request.kind)
+        rows = examine(
+            Batch(Settings(kind="bars" if request.kind == "bars" else "ticks"), report, with_positions(table))
+        )
+        if rows.num_rows:
+            keys = write(self.store, request.kind, rows, request.source)
+            for outdated in sorted({file.key for file in files}.difference(keys)):
+                self.store.delete(outdated)
+            outcome.files += len(keys)
+        self.completed.add(portion)
+        outcome.fetched.append(portion)
+        outcome.rows += rows.num_rows - (table.num_rows - fetched.num_rows)
+        for reason, dropped in report.losses.items():  # exact duplicates are expected: pages and portions overlap
+            outcome.dropped.setdefault(reason, Dropped(0, dropped.example)).rows += dropped.rows
+
+    def _files(self, at_ns: int) -> list[ArchiveFile]:
+        """Return this source's files of a month, or for trades of an hour."""
+        kind, digest = self.request.kind, self.request.digest
+        listed = self.store.list(f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}/")
+        return [
+            ArchiveFile(each.key, kind, digest, each.size)
+            for each in listed
+            if each.key.endswith(f"/{kind}-{digest}.parquet")
+        ]

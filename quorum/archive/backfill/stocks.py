@@ -1,0 +1,126 @@
+"""Downloads a stock's bars as they were traded, and its corporate actions, into two files that are then imported.
+
+The whole period is fetched each time: it takes a request or two, and both sources revise the past.
+"""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Sequence
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import quote
+
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.archive.importers.actions import distributions, is_unreal, per_new_share, simplest
+from quorum.archive.importers.report import printable
+from quorum.connectors.keys import ALPACA_KEYS
+from quorum.schemas.errors import ArchiveError
+
+DOWNLOADS = "_downloads"
+"""Folder of the archive with the downloaded files. Readers skip it."""
+_IN_CENTS = {"GBp": "GBP", "ZAc": "ZAR", "ILA": "ILS"}
+
+
+class Stock(NamedTuple):
+    """What a source has of a stock. Each row begins with its local date."""
+
+    currency: str
+    bars: list[tuple[Any, ...]]
+    actions: list[tuple[Any, ...]]
+    """Those that a replay cannot apply have None as their value."""
+
+
+def _from_yahoo(symbol: str, since: datetime) -> Stock:
+    """Yahoo divides earlier prices and dividends by every split up to today, which is undone here."""
+    import yfinance  # noqa: PLC0415 - an extra
+
+    yfinance.config.debug.hide_exceptions = False
+    ticker = yfinance.Ticker(symbol)
+    table, currency = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False), ticker.history_metadata["currency"]
+    stock, shares, unit = Stock(_IN_CENTS.get(currency, currency), [], []), 1.0, 100 if currency in _IN_CENTS else 1
+    stated, before = distributions(table["Dividends"], table.get("Capital Gains", 0.0)), table["Close"].ffill().shift()
+    factors = table["Adj Close"] / table["Close"]
+    implied = before * (1 - factors.shift() / factors)
+    table["paid"] = per_new_share(stated, table["Stock Splits"], implied, implied / 50)
+    table["is_doubtful"] = is_unreal(table["paid"], before, table["Low"].bfill())
+    has_list = stated.any() and "max" in ticker.history_metadata["validRanges"]
+    listed = ticker.dividends if has_list else None  # only this tells their currencies, if Yahoo names any
+    paid_in = {f"{at:%Y-%m-%d}": name for at, name in getattr(listed, "currency", {}).items() if isinstance(name, str)}
+    for at, row in reversed(table.to_dict("index").items()):
+        day, paid = f"{at:%Y-%m-%d}", row["paid"]
+        prices = (f"{row[name] * shares / unit:.7g}" for name in ("Open", "High", "Low", "Close"))  # 32-bit floats
+        stock.bars.append((day, *prices, round(row["Volume"] / shares)))
+        if paid and paid_in.get(day, "") not in ("", currency):
+            stock.actions.append((day, f"dividend in {printable(paid_in[day])}", None))
+        elif paid and row["is_doubtful"]:
+            stock.actions.append((day, "implausible dividend", None))
+        elif paid:
+            stock.actions.append((day, "dividend", f"{paid * shares / unit:.7g}"))
+        if ratio := simplest(row["Stock Splits"]):
+            stock.actions.append((day, "split", ratio))
+            shares *= ratio
+    return stock
+
+
+def _from_alpaca(symbol: str, since: datetime) -> Stock:
+    from alpaca import data  # noqa: PLC0415 - an extra
+    from alpaca.data.historical.corporate_actions import CorporateActionsClient  # noqa: PLC0415
+
+    keys, end = [VARIABLES.get(name) for name in ALPACA_KEYS], datetime.now(UTC) - timedelta(minutes=16)  # free plans
+    if not all(keys):
+        raise ValueError(f"set {' and '.join(ALPACA_KEYS)}")
+    asked = data.StockBarsRequest(
+        symbol_or_symbols=symbol, timeframe=data.TimeFrame.Day, start=since, end=end, adjustment="raw"
+    )
+    bars = data.StockHistoricalDataClient(*keys, raw_data=True).get_stock_bars(asked).get(symbol, [])
+    stock = Stock("USD", [(bar["t"][:10], *(bar[name] for name in "ohlcv")) for bar in bars], [])
+    paid_by = (end + timedelta(90)).date()  # Alpaca selects by the day on which it processes an action
+    asked = data.requests.CorporateActionsRequest(symbols=[symbol], start=since.date(), end=paid_by, limit=None)
+    for kind, rows in CorporateActionsClient(*keys, raw_data=True).get_corporate_actions(asked).items():
+        for row in (row for row in rows if row.get("acquiree_symbol", symbol) == symbol):
+            day = row.get("ex_date") or row.get("effective_date") or row["process_date"]
+            stock.actions.append((day, *_alpaca_action(kind, row, trades_on=bool(bars) and stock.bars[-1][0] > day)))
+    return stock
+
+
+def _alpaca_action(kind: str, row: dict[str, Any], *, trades_on: bool) -> tuple[str, object]:
+    """Return an action and its value. A merger after which the symbol `trades_on` may be another company's."""
+    if kind == "cash_dividends":
+        return "dividend", row["rate"]
+    if kind in ("forward_splits", "reverse_splits"):
+        return "split", f"{row['new_rate']}:{row['old_rate']}"
+    if kind.endswith(("mergers", "worthless_removals")) and not trades_on:
+        return "delisting", row.get("rate", "") if kind.endswith("mergers") else 0
+    return kind.replace("_", " ").removesuffix("s"), None
+
+
+def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> Stock:
+    """Return the days from `since` to before `until`, from `yahoo` or `alpaca`. Raises ArchiveError."""
+    try:
+        stock = (_from_yahoo if source == "yahoo" else _from_alpaca)(symbol, since)
+    except ImportError:
+        raise
+    except Exception as error:  # noqa: BLE001 - both libraries pass on those of their HTTP clients and parsers
+        raise ArchiveError(f"{symbol} was not downloaded from {source}: {printable(str(error))}") from None
+    first, end = f"{since:%Y-%m-%d}", f"{until:%Y-%m-%d}"
+    bars, actions = ([row for row in rows if first <= row[0] < end] for rows in (stock.bars, stock.actions))
+    if not bars:
+        raise ArchiveError(f"{source} has no prices of {symbol} from {first} to {end}; check the symbol and --since")
+    return Stock(stock.currency, bars, actions)
+
+
+def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:
+    """Write the files to import. They keep their names, so that a new download replaces the last one."""
+    (root / DOWNLOADS).mkdir(parents=True, exist_ok=True)
+    paths = [root / DOWNLOADS / f"{quote(instrument, '@')}_{what}.csv" for what in ("unadjusted", "actions")]
+    _write(paths[0], "date open high low close volume", stock.bars)
+    _write(paths[1], "date action value", known := [row for row in stock.actions if row[2] is not None])
+    return paths if known else paths[:1]
+
+
+def _write(path: Path, header: str, rows: Sequence[tuple[Any, ...]]) -> None:
+    with atomic_write(path) as part, part.open("w", newline="") as file:
+        csv.writer(file).writerows([header.split(), *rows])

@@ -1,0 +1,178 @@
+"""Converts the bars, ticks and funding rates of any format to the archive's columns."""
+
+from __future__ import annotations
+
+from functools import reduce
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.importers.actions import ACTIONS, note_adjustment
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.clocks import Subject, bar_times, event_times, with_times
+from quorum.archive.importers.levels import quotes_of_changes
+from quorum.archive.importers.mapping import LEVEL, Picked
+from quorum.archive.importers.names import OHLC
+from quorum.archive.importers.numbers import numbers
+from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.report import BLANK
+from quorum.archive.importers.symbols import instruments, of_symbol
+from quorum.archive.importers.values import booleans, floats, integers, is_text, sides, times
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, base_of, market_id
+from quorum.schemas.currencies import NATIONAL, is_coin
+from quorum.schemas.errors import ArchiveError
+
+_SIDES = tuple(f"{side}_{price}" for side in ("bid", "ask") for price in OHLC)
+_PRICES = ("price", "bid", "ask", *OHLC, *_SIDES, *(f"adjusted_{price}" for price in OHLC))
+_SIZES = {"bars": ("volume",), "quotes": ("bid_size", "ask_size")}
+"""Columns that are 0 where a file lacks them."""
+_VALUES = {*_PRICES, *ACTIONS, "rate", "size", "volume", "bid_size", "ask_size"}
+_BLANK = r"^\s*(-*|\.|null|None|NaN|nan|N/?A|#N/A|n/a)\s*$"
+NOISE = 1e-9
+"""Relative error of prices that were computed, as by an adjustment."""
+
+
+def market_batch(picked: Picked, batch: Batch) -> Batch:
+    """Fill the batch with these columns. Unreadable values become null. Raises ArchiveError."""
+    picked = of_symbol(picked, batch)
+    if "is_snapshot" in picked:
+        picked = quotes_of_changes(with_times(picked, batch), batch)
+    else:
+        picked = with_times(_with_prices(picked, batch), batch)
+    picked, written = _oldest_first(picked)
+    kind, rows = batch.kind, len(picked[ROW])
+    batch.report.rows_read = rows + batch.report.rows_dropped
+    keys, is_pair = instruments(picked, batch, rows)
+    subject = Subject.of(keys, is_pair=is_pair)
+    columns = {ROW: picked[ROW], "key": keys.dictionary_decode()} | _values(picked, batch)
+    if kind == "bars":
+        columns |= bar_times(picked, written, batch, subject)
+        columns |= _bar_prices(columns, batch)
+        is_money = is_pair and any(is_coin(key) or base_of(key) in NATIONAL for key in keys.dictionary.to_pylist())
+        if (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]:
+            note_adjustment(columns, batch, is_own="close" in picked)
+    else:
+        columns |= event_times(picked, batch, subject)
+    if "depth" in picked:
+        columns["depth"] = picked["depth"]
+    if kind == "trades":
+        columns["side"] = _side(picked, batch)
+    if kind == "funding":
+        _require_settled(columns["occurred_at"])
+        pairs = zip(keys.to_pylist(), columns["occurred_at"].to_pylist(), strict=True)
+        columns["id"] = pa.array([market_id(key, kind, at or 0) for key, at in pairs], pa.string())
+    elif kind != "bars":
+        columns["number"] = integers(picked.get("number", pa.nulls(rows)))
+        batch.numbered = columns["number"].null_count < rows
+    if not batch.numbered:
+        batch.note("no id in the source: rows are numbered by time, and duplicates cannot be detected")
+    batch.table = pa.table(columns)
+    return batch
+
+
+def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return which cells stand for no value."""
+    if not is_text(column.type):
+        return pc.is_null(column, nan_is_null=True)
+    return pc.match_substring_regex(column, _BLANK).fill_null(fill_value=True)
+
+
+def _may_be_blank(column: pa.ChunkedArray) -> bool:
+    return bool(np.isnan(floats(column)).any())
+
+
+def _with_prices(picked: Picked, batch: Batch) -> Picked:
+    """Drop and count the rows without prices, and quotes of one side. MetaTrader leaves out an unchanged side."""
+    if batch.kind == "quotes" and batch.vendor.name == "MetaTrader":
+        picked = picked | {side: pc.fill_null_forward(picked[side]) for side in ("bid", "ask")}
+    prices, is_quotes = [picked[name] for name in _PRICES if name in picked], batch.kind == "quotes"
+    if not prices or not (any if is_quotes else all)(map(_may_be_blank, prices)):
+        return picked
+    blank = reduce(pc.or_ if is_quotes else pc.and_, map(is_blank, prices))
+    if not 0 < (pc.sum(blank).as_py() or 0) < len(blank):
+        return picked
+    batch.report.drop(BLANK, pc.sum(blank).as_py(), f"row {picked[ROW].filter(blank)[0]}")
+    return {name: column.filter(pc.invert(blank)) for name, column in picked.items()}
+
+
+def _oldest_first(picked: Picked) -> tuple[Picked, pa.ChunkedArray]:
+    """Reverse a table that begins with its newest row, so that rows of the same time keep their true order.
+
+    Also returns the rows' times as they are written, in ns.
+    """
+    written = times(picked["ts" if "ts" in picked else "observed_at"], "")
+    steps = np.diff(written.drop_null().to_numpy())
+    is_reversed = np.count_nonzero(steps < 0) > np.count_nonzero(steps > 0)
+    return ({name: each[::-1] for name, each in picked.items()}, written[::-1]) if is_reversed else (picked, written)
+
+
+def _values(picked: Picked, batch: Batch) -> Picked:
+    """Return the prices and sizes as floats."""
+    levels = [name for name in picked if name.startswith(LEVEL)]
+    columns = numbers({name: column for name, column in picked.items() if name in _VALUES or name in levels}, batch)
+    for price, size in (levels[n : n + 3 : 2] for n in range(len(levels)) if n % 4 in (0, 1)):
+        is_empty = pc.or_kleene(is_blank(picked[size]), pc.equal(columns[size], 0.0))
+        columns |= {name: pc.if_else(is_empty, 0.0, columns[name]) for name in (price, size)}
+    prices = columns.keys() & set(_PRICES)
+    if batch.vendor.scale > 1 and all(_are_whole(picked[name], columns[name]) for name in prices):
+        prices |= {*levels[::4], *levels[1::4]}
+        columns |= {name: pc.divide(columns[name], float(batch.vendor.scale)) for name in prices}
+        batch.note(f"prices are divided by {batch.vendor.scale:,}, by which {batch.vendor.name} multiplies them")
+    if batch.vendor.lot > 1 and "volume" in columns and "volume" not in batch.settings.mapping:
+        columns["volume"] = pc.round(pc.multiply(columns["volume"], batch.vendor.lot))
+        batch.note(f"the volume is multiplied by {batch.vendor.lot}, because {batch.vendor.name} counts lots")
+    if levels:
+        flat = np.column_stack([columns.pop(name).to_numpy() for name in levels]).ravel()
+        columns["depth"] = pa.ListArray.from_arrays(np.arange(0, len(flat) + 1, len(levels)), flat)
+    for name in _SIZES.get(batch.kind, ()):
+        if name not in columns:
+            columns[name] = pa.repeat(0.0, len(picked[ROW]))
+        elif np.isnan(columns[name]).any():
+            columns[name] = pc.if_else(is_blank(picked[name]), 0.0, columns[name])
+            batch.note(f"a blank {name} is stored as 0")
+        if not pc.max(columns[name]).as_py() and name != "ask_size":
+            batch.note(
+                f"no {name}, so it is 0, and no order is filled unless venue.max_volume_pct is null, as `quorum new`"
+                f" sets it; --map {name}=COLUMN names the column"
+            )
+    return columns
+
+
+def _are_whole(written: pa.ChunkedArray, read: pa.ChunkedArray) -> bool:
+    return bool(integers(written).null_count == read.null_count)
+
+
+def _bar_prices(columns: Picked, batch: Batch) -> Picked:
+    """Return the four prices. Without their own columns, they are the midpoints, one side's, or the adjusted ones."""
+    found = {price: columns.get(price, columns.get(f"adjusted_{price}")) for price in OHLC}
+    if any(column is None for column in found.values()):
+        quoted = [side for side in ("bid", "ask") if all(f"{side}_{price}" in columns for price in OHLC)]
+        found = {p: pc.divide(pc.add(columns[f"{quoted[0]}_{p}"], columns[f"{quoted[-1]}_{p}"]), 2) for p in OHLC}
+        which = "midpoints of bid and ask" if len(quoted) > 1 else f"{quoted[0]}s"
+        batch.note(f"prices are the {which}; the spread is not stored, so add it to the book's costs")
+    for price, bound in (("high", pc.max_element_wise), ("low", pc.min_element_wise)):
+        own = found[price]
+        if not (needed := bound(own, found["open"], found["close"])).equals(own):
+            is_noise = pc.less_equal(pc.abs(pc.subtract(needed, own)), pc.multiply(own, NOISE))
+            found[price] = pc.if_else(is_noise, needed, own)
+    return found
+
+
+def _require_settled(at: pa.ChunkedArray) -> None:
+    """Raise ArchiveError for samples of the predicted rate, each of which a replay would charge in full."""
+    steps = np.diff(np.unique(pc.drop_null(at).to_numpy()))
+    if len(steps) and np.median(steps) < 59 * NS_PER_MIN:
+        raise ArchiveError("the rates are less than an hour apart; keep one row for each payment")
+
+
+def _side(picked: Picked, batch: Batch) -> pa.ChunkedArray:
+    """Return the aggressor's side. If the buyer was the maker, the seller was the aggressor."""
+    if "side" in picked:
+        found = sides(picked["side"])
+        if unknown := pc.sum(pc.equal(found, 0)).as_py():
+            batch.note(f"side: {unknown:,} rows contain neither buy nor sell, and are stored as unknown")
+        return found
+    if "is_buyer_maker" in picked:
+        return pc.cast(pc.if_else(booleans(picked["is_buyer_maker"]), -1, 1), pa.int8())
+    return pa.array(np.zeros(len(picked[ROW]), np.int8))

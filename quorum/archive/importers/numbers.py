@@ -1,0 +1,73 @@
+"""Reads numbers that were formatted for people: `$1,234.50`, `1.234,50 €`, `105.7K`.
+
+One file has one decimal mark. It is taken from the values that can be read in only one way, and never guessed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.report import printable
+from quorum.archive.importers.values import floats, is_text
+from quorum.schemas.errors import ArchiveError
+
+_ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽]|[\x{a0}\x{202f}]"
+_GROUPING = {".": ",", ",": "."}
+_EXPONENTS = {"K": "e3", "M": "e6", "B": "e9"}
+
+
+def numbers(columns: Mapping[str, pa.ChunkedArray], batch: Batch) -> dict[str, pa.ChunkedArray]:
+    """Convert a file's columns to floats; unreadable values become null. Raises ArchiveError if they are ambiguous."""
+    read = {name: floats(column) for name, column in columns.items()}
+    texts = {name: column for name, column in columns.items() if is_text(column.type)}
+    if not batch.settings.decimal and all(read[name].null_count == column.null_count for name, column in texts.items()):
+        return read
+    texts = {name: _bare(column) for name, column in texts.items()}
+    everything = pa.chunked_array([chunk for column in texts.values() for chunk in column.chunks], pa.string())
+    mark = batch.settings.decimal or _decimal_mark(everything)
+    if pc.any(pc.match_substring_regex(everything, "[.,]")).as_py():
+        batch.used.add("decimal")
+    formatted = {name: _with_mark(column, mark) for name, column in texts.items()}
+    if mark == ".":
+        formatted = {name: pc.coalesce(read[name], column) for name, column in formatted.items()}
+    if mark != "." or any(column.null_count < read[name].null_count for name, column in formatted.items()):
+        batch.note(f"formatted numbers: {mark!r} is the decimal mark; currency signs and grouping are ignored")
+    return read | formatted
+
+
+def _bare(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Remove currency signs, and the apostrophes and spaces that group digits."""
+    text = pc.utf8_trim_whitespace(pc.replace_substring_regex(pc.cast(column, pa.string()), _ORNAMENT, ""))
+    return pc.replace_substring_regex(text, r"[ '’](\d{3})", r"\1")  # noqa: RUF001 - the Swiss group digits with it
+
+
+def _fits(column: pa.ChunkedArray, mark: str) -> pa.ChunkedArray:
+    """Return which values are numbers with this decimal mark. India groups all but the last three digits in twos."""
+    group, point = re.escape(_GROUPING[mark]), re.escape(mark)
+    whole = rf"\d+|[1-9]\d{{0,2}}({group}\d{{2,3}})*{group}\d{{3}}"
+    return pc.match_substring_regex(column, rf"^[+-]?({whole})({point}\d*)?([KMB]|[eE][+-]?\d+)?$")
+
+
+def _decimal_mark(values: pa.ChunkedArray) -> str:
+    point, comma = _fits(values, "."), _fits(values, ",")
+    points, commas = (pc.sum(pc.and_not(*pair)).as_py() or 0 for pair in ((point, comma), (comma, point)))
+    unclear = values.filter(pc.and_(pc.and_(point, comma), pc.match_substring(values, ",")))
+    if points == commas and len(unclear):
+        raise ArchiveError(
+            f"the comma in {printable(unclear[0].as_py())} may mark decimals or thousands; set --decimal , or"
+            " --decimal ."
+        )
+    with_point = pc.sum(pc.match_substring(values, ".")).as_py() or 0
+    return "," if commas > points and (commas > 1 or not with_point) else "."  # one stray value decides nothing
+
+
+def _with_mark(column: pa.ChunkedArray, mark: str) -> pa.ChunkedArray:
+    text = pc.if_else(_fits(column, mark), column, None)
+    for old, new in {_GROUPING[mark]: "", mark: ".", **_EXPONENTS}.items():
+        text = pc.replace_substring(text, old, new)
+    return floats(text)

@@ -1,0 +1,186 @@
+"""Runs an import: files in, rows in the archive, one report per source. Files are read one at a time."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from quorum.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.connectors.files.plain import file_sha256, is_inside
+from quorum.connectors.files.unpacking import check_unpacked
+from quorum.archive.importers.actions import actions_of, filled, listed_actions
+from quorum.archive.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
+from quorum.archive.importers.binance import is_recording, read_binance
+from quorum.archive.importers.clocks import with_times
+from quorum.archive.importers.earlier import PreviousImports, Source
+from quorum.archive.importers.examine import examine
+from quorum.archive.importers.lean import is_lean, is_lean_actions, lean_actions, pick_lean
+from quorum.archive.importers.mapping import pick
+from quorum.archive.importers.market import market_batch
+from quorum.archive.importers.raw import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
+from quorum.archive.importers.report import Report, printable
+from quorum.archive.importers.series import series_batch
+from quorum.archive.importers.settings import Settings, check_options
+from quorum.archive.importers.symbols import ENDINGS, of_symbol, one_row_per_key
+from quorum.archive.importers.texts import text_batch
+from quorum.archive.importers.vendors import vendor_of
+from quorum.archive.importers.vetting import Vetting
+from quorum.schemas.errors import ArchiveError
+
+HELD_BYTES = 256 << 20
+"""Size of the rows that stay in memory between their check and their writing. Files beyond it are read twice."""
+
+
+def files_below(folder: Path) -> tuple[list[Path], list[Path]]:
+    """Return the files below a folder that can be imported, judging by their names, and the other files. Hidden files
+    are in neither list.
+
+    Text files that are no tables count as others, and so do links out of the folder. Raises ArchiveError if there
+    is nothing to import.
+    """
+    below = [path for path in sorted(folder.rglob("*")) if path.is_file() and not _is_hidden(path, folder)]
+    found = [path for path in below if ENDINGS.search(path.name) and is_inside(folder, path) and not _is_prose(path)]
+    if not found:
+        raise ArchiveError(f"{folder}: contains no CSV, JSON, Parquet, zip or raw file; name the files to import")
+    return found, sorted(set(below) - set(found))
+
+
+def _is_prose(path: Path) -> bool:
+    if path.suffix.lower() != ".txt":
+        return False
+    with path.open("rb") as file:
+        text = file.read(4_096).replace(b"\0", b"")
+    return 3 * len(re.findall(rb"\d", text)) <= len(text)
+
+
+def _is_hidden(path: Path, folder: Path) -> bool:
+    return any(part.startswith((".", "_")) for part in path.relative_to(folder).parts)
+
+
+def import_files(
+    paths: Sequence[Path],
+    root: Path,
+    settings: Settings,
+    *,
+    dry: bool = False,
+    progress: Callable[[Path], Progress] = lambda _: lambda _: None,
+) -> Iterator[Report]:
+    """Import files into the archive at `root`, and yield a report for each of their sources as it is finished.
+
+    All files of one call are assumed to come from one recorder, whose clock skew is computed over all of them. An empty
+    file gets a report without rows. With `dry`, nothing is written. Raises ArchiveError, before anything is
+    written, if a file is unreadable or `Vetting` refuses it.
+    """
+    check_options(settings)
+    for path in paths:
+        if not path.is_file():
+            what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
+            raise ArchiveError(f"{path}: {what}")
+    previous = PreviousImports(root)
+    vetting, room = Vetting(settings, previous), HELD_BYTES
+    held: dict[Path, list[Source]] = {}
+    skews_ms: dict[Path, int] = {}
+    for path, batches, skew_ms in _with_skews(paths, root, settings, progress):
+        found, skews_ms[path] = _examined(batches, skew_ms), skew_ms
+        for batch in batches:
+            vetting.add(batch)
+        room -= sum(table.get_total_buffer_size() for _, table, _ in found)
+        if room >= 0 or len(paths) == 1:
+            held[path] = found
+    vetting.finish()
+
+    def sources() -> Iterator[Source]:
+        for path in paths:
+            found = held.pop(path) if path in held else _examined(read_batches(path, root, settings), skews_ms[path])
+            yield from found or [(_new_report(path, root, settings), NO_ROWS, NO_ROWS)]
+
+    yield from (report for report, *_ in sources()) if dry else previous.store(sources(), HELD_BYTES)
+
+
+def _with_skews(
+    paths: Sequence[Path], root: Path, settings: Settings, progress: Callable[[Path], Progress]
+) -> Iterator[tuple[Path, list[Batch], int]]:
+    """Yield each file's batches and the correction of its receive times, in ms.
+
+    Only ticks are recorded precisely enough to compute it. Those with receive times come last, and are read twice.
+    """
+    latencies = {}
+    for path in paths:
+        batches = read_batches(path, root, settings)
+        ticks = [batch for batch in batches if batch.received and TOPIC_FOLDERS[batch.kind] == "ticks"]
+        if ticks and settings.clock_skew_ms == "auto":
+            latencies[path] = [latencies_ns(batch) for batch in ticks]
+        else:
+            yield path, batches, 0 if settings.clock_skew_ms == "auto" else settings.clock_skew_ms
+        progress(path)(path.stat().st_size)
+    skew_ms = clock_skew_ms([each for found in latencies.values() for each in found])
+    for path in latencies:
+        yield path, read_batches(path, root, settings), skew_ms
+
+
+def _examined(batches: list[Batch], skew_ms: int) -> list[Source]:
+    return [(batch.report, examine(shifted(batch, skew_ms)), actions_of(batch)) for batch in batches]
+
+
+def _new_report(path: Path, root: Path, settings: Settings) -> Report:
+    place = Path(os.path.relpath(path, root)).as_posix()
+    return Report(source=path.name, path=place, source_sha256=file_sha256(path, ArchiveError), kind=settings.kind)
+
+
+def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
+    """Return the batches of a file. Raises ArchiveError, which names the file."""
+    named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
+    whole = _new_report(path, root, settings)
+    batches: list[Batch] = []
+    try:
+        found, size = list(members(path)), 0
+        for name, data in found:
+            report = whole.sibling(f"{path.name}/{printable(name)}" if len(found) > 1 else path.name)
+            new = list(_batches(path, name, data, Batch(named, report)))
+            batches += new
+            if len(found) > 1:  # each member may be packed itself, and stay just within the limit
+                check_unpacked(path, size := size + sum(batch.table.nbytes for batch in new), path.stat().st_size)
+        for batch in batches:
+            batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
+            if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):
+                raise ArchiveError(f"contains {batch.kind}, not {settings.kind}; import them as {topic}")  # noqa: TRY301
+    except ArchiveError as error:
+        if not str(error).startswith(str(path)):
+            error.args = (f"{path}: {error}",)
+        raise
+    except (*UNREADABLE, pa.ArrowException) as error:
+        is_long = "straddling object" in str(error)  # Arrow advises a block size, which no option sets
+        reason = "a row is too long; check its line breaks and quotes" if is_long else printable(str(error))
+        raise ArchiveError(f"{path}: cannot be read: {reason}") from None
+    return batches
+
+
+def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Batch]:
+    """Recognize the content of a file, and yield one batch for each kind of event in it."""
+    if is_recording(data):
+        yield from read_binance(data, batch.settings, batch.report)
+        return
+    table, report = read_table(data, path, batch.report), batch.report
+    if not table.num_rows and not report.dropped:
+        return
+    if is_lean_actions(path):
+        yield filled(batch, lean_actions(path, batch))
+        return
+    batch.vendor = vendor_of(member, table)
+    picked = pick_lean(path, member, table, batch) if is_lean(path, table) else pick(table, batch)
+    if batch.kind == "actions":
+        yield filled(batch, listed_actions(picked, batch))
+    elif batch.kind == "series":
+        yield series_batch(picked, batch)
+    elif batch.kind not in TEXT_KINDS:
+        report.format += f" from {batch.vendor.name}" if batch.vendor.name else ""
+        yield market_batch(picked, batch)
+    elif report.format.endswith(LEGACY_ENCODINGS):
+        raise ArchiveError("is not UTF-8, and the encoding of texts cannot be told; convert it")
+    else:
+        yield text_batch(with_times(of_symbol(one_row_per_key(picked, batch), batch), batch), batch)

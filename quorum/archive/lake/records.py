@@ -1,0 +1,258 @@
+"""Converts the records of a segment to Parquet files and back, exactly: offset, timestamp, key, headers, value.
+
+Nothing is stored twice. Key, headers and value are stored beside an event's columns only if they differ from what the
+event itself would give. Records that are not valid events are stored unchanged, in files that replays skip.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache, reduce
+from itertools import compress, pairwise
+from operator import and_, or_
+from typing import Any, NamedTuple
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.folders import EVENTS, joined
+from quorum.archive.lake import journal
+from quorum.archive.lake.chains import segment_of
+from quorum.archive.lake.columns import envelope, form_of, kind_of, of_whole_events
+from quorum.archive.lake.kafkarecord import KafkaRecord, packed, table_sha256s
+from quorum.archive.lake.layout import (
+    NULL_KEY,
+    RECORD_COLUMNS,
+    REFUSED,
+    DataFile,
+    by_hour,
+    by_timestamp,
+    foreign,
+    kind_of_file,
+    name_of,
+    raw_records,
+    raw_table,
+    read_file,
+    table_of,
+    values_of,
+)
+from quorum.archive.lake.links import Manifest
+from quorum.connectors.store.protocol import Store, get_all
+from quorum.schemas.base import Event
+from quorum.schemas.checks import check_read
+from quorum.schemas.codec import decode, encode, encode_lines, version_of
+from quorum.schemas.errors import RefusedError, StoreError
+from quorum.schemas.topics import EVENT_TYPES, TOPICS
+from quorum.schemas.wire import headers_of, key_of
+
+_AT_ONCE = 2_048
+"""Number of records converted together, so that they stay in the CPU cache. If one of them is irregular, all of them
+are decoded one by one."""
+BATCH_ROWS, BATCH_BYTES = 32_768, 2 << 20
+"""Segments are read together until their records or the size of their files reach either limit."""
+_OF_TOPIC = {topic.name: topic.events for topic in TOPICS}
+_VERSIONS = {kind: version_of(kind) for kind in EVENT_TYPES}
+_UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, RefusedError, TypeError)
+
+
+class _Read(NamedTuple):
+    """Decoded values: each event, or None if invalid, and whether the value is the event's canonical encoding."""
+
+    events: list[Event | None]
+    canonical: list[bool]
+
+
+def files_of(topic: str, partition: int, first: int, records: pa.Table) -> list[DataFile]:
+    """Return the files of a segment, sorted by key.
+
+    `records` is the segment's `raw_table`, in the order of the offsets. The files depend only on the arguments. Each
+    hour has one file per kind of event. Records that are not events of the topic are assigned to the hour of their own
+    timestamp.
+    """
+    if topic == journal.TOPIC:
+        found = journal.files(partition, first, raw_records(records))
+    else:
+        found = _event_files(topic, partition, first, records)
+    return sorted(found)
+
+
+def segments_of(
+    store: Store, manifests: Iterable[Manifest], moved: Mapping[str, str]
+) -> Iterator[list[tuple[Manifest, list[KafkaRecord]]]]:
+    """Yield a partition's consecutive segments with their records, several small ones at a time. See `read_table`.
+
+    A file that merges many segments is then read once for all of them. Also raises StoreError if a segment's records
+    do not have the digest in its manifest.
+    """
+    for batch in _batches(manifests):
+        table = read_table(store, batch, moved)
+        ends = np.searchsorted(table["offset"].to_numpy(), [manifest.next for manifest in batch]).tolist()
+        for manifest, digest in zip(batch, table_sha256s(table, ends), strict=True):
+            if digest != manifest.content_sha256:
+                raise StoreError(
+                    f"{store.where}: {segment_of(manifest)}: its records differ from those that were archived"
+                )
+        records = raw_records(table)
+        yield [(manifest, records[lo:hi]) for manifest, (lo, hi) in zip(batch, pairwise([0, *ends]), strict=True)]
+
+
+def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
+    batch: list[Manifest] = []
+    rows = size = 0
+    for manifest in manifests:
+        batch.append(manifest)
+        rows, size = rows + manifest.rows, size + sum(file.bytes for file in manifest.files)
+        if rows >= BATCH_ROWS or size >= BATCH_BYTES:
+            yield batch
+            batch, rows, size = [], 0, 0
+    if batch:
+        yield batch
+
+
+def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> pa.Table:
+    """Return the `raw_table` of consecutive segments, in the order of the offsets.
+
+    `moved` has, for each merged file, the file with its rows now. Raises StoreError if a file is missing or damaged.
+    """
+    names = list(dict.fromkeys(moved.get(file.name, file.name) for each in manifests for file in each.files))
+    if not names:
+        return raw_table(manifests[0].partition, [])
+    by_kind: dict[str, list[pa.Table]] = {}
+    for name, data in zip(names, get_all(store, names), strict=True):
+        columns = journal.LINE_COLUMNS if kind_of_file(name) == journal.TOPIC else None
+        by_kind.setdefault(kind_of_file(name), []).append(read_file(store, name, data, columns))
+    try:
+        tables = {
+            kind: _between(joined(parts), manifests[0].first, manifests[-1].next) for kind, parts in by_kind.items()
+        }
+        if manifests[0].topic == journal.TOPIC:
+            return journal.records(tables)
+        return pa.concat_tables([_records_in(kind, table) for kind, table in tables.items()]).sort_by("offset")
+    except (pa.ArrowException, KeyError) as error:
+        raise foreign(store, " or ".join(names), error) from None
+
+
+def _between(table: pa.Table, first: int, next_: int) -> pa.Table:
+    """Return the rows with offsets in [first, next_). A merged file also has those of other segments."""
+    is_within = pc.and_(pc.greater_equal(table["offset"], first), pc.less(table["offset"], next_))
+    return (table if pc.all(is_within).as_py() else table.filter(is_within)).combine_chunks()
+
+
+def _records_in(kind: str, table: pa.Table) -> pa.Table:
+    """Return the `raw_table` of the rows of one kind, in their order."""
+    if kind == REFUSED:
+        return table
+    form = form_of(kind)
+    rebuilt = of_whole_events(table) if form is None else form.to_records(table)
+    columns = {name: table[name] for name in RECORD_COLUMNS.names}
+    columns |= {name: pc.coalesce(table[name], own) for name, own in rebuilt._asdict().items()}
+    columns["record_key"] = pc.if_else(table["nulls"].to_numpy() & NULL_KEY > 0, None, columns["record_key"])
+    return pa.table(columns, RECORD_COLUMNS)
+
+
+def _event_files(topic: str, partition: int, first: int, records: pa.Table) -> Iterator[DataFile]:
+    tables: dict[str, list[pa.Table]] = {}
+    for kind, table in _tables_by_kind(topic, records):
+        tables.setdefault(kind, []).append(table)
+    for kind, parts in tables.items():
+        name, table = name_of(kind, partition, first), pa.concat_tables(parts).unify_dictionaries().combine_chunks()
+        if kind == REFUSED:
+            yield from by_timestamp(f"raw/{topic}", name, table)
+            continue
+        second = "number" if "number" in table.column_names else "id"
+        table = table.sort_by([(column, "ascending") for column in ("observed_at", second, "offset")])
+        yield from by_hour(f"raw/{topic}", name, table, table["observed_at"].to_numpy())
+
+
+def _tables_by_kind(topic: str, records: pa.Table) -> Iterator[tuple[str, pa.Table]]:
+    """Yield tables that together have a row for each record."""
+    if topic == "ticks":
+        from quorum.archive.lake.ticks import regular_ticks  # noqa: PLC0415 - numba is slow to import, and readers do not need it
+
+        regular, records = regular_ticks(records)
+        yield from regular.items()
+    for lo in range(0, len(records), _AT_ONCE):
+        yield from _decoded(topic, records.slice(lo, _AT_ONCE))
+
+
+def _decoded(topic: str, records: pa.Table) -> Iterator[tuple[str, pa.Table]]:
+    """Decode records, and yield a table for each kind among them."""
+    values = values_of(records["value"])
+    read = _read_canonical(topic, values) or _read_each(topic, values)
+    kinds = [REFUSED if event is None else kind_of(type(event), topic) for event in read.events]
+    for kind in dict.fromkeys(kinds):
+        is_of_kind = [each == kind for each in kinds]
+        selected = records.filter(pa.array(is_of_kind, pa.bool_()))
+        if kind == REFUSED:
+            yield kind, selected
+        else:
+            events, canonical = list(compress(read.events, is_of_kind)), list(compress(read.canonical, is_of_kind))
+            yield kind, _events(kind, selected, events, canonical)
+
+
+def _read_canonical(topic: str, values: Sequence[bytes | None]) -> _Read | None:
+    """Decode values that are all canonical events of the topic, or return None if one is not. Takes a third of the time
+    of `_read_each`.
+
+    Canonical JSON contains no line breaks, so comparing all lines at once is equivalent to comparing each.
+    """
+    decoder = _decoder(topic)
+    try:
+        events = [decoder.decode(value) for value in values]  # type: ignore[arg-type]  # null raises TypeError
+    except _UNREADABLE:
+        return None
+    lines = encode_lines(events)
+    if lines != b"\n".join([*values, b""]):  # type: ignore[list-item]  # as above
+        return None
+    printable = lines.isascii() and b"\\" not in lines and b"\x7f" not in lines
+    try:
+        for event in events:
+            check_read(event, printable=printable)
+            if event.v != _VERSIONS[type(event)]:
+                return None
+    except RefusedError:
+        return None
+    return _Read([*events], [True] * len(events))
+
+
+def _read_each(topic: str, values: Sequence[bytes | None]) -> _Read:
+    found = _Read([], [])
+    for value in values:
+        try:
+            event: Event | None = decode(value or b"")
+        except RefusedError:
+            event = None
+        if type(event) not in _OF_TOPIC[topic]:
+            event = None
+        found.events.append(event)
+        found.canonical.append(event is not None and encode(event) == value)
+    return found
+
+
+@cache
+def _decoder(topic: str) -> msgspec.json.Decoder[Event]:
+    union: Any = reduce(or_, _OF_TOPIC[topic])
+    return msgspec.json.Decoder(union)
+
+
+def _events(kind: str, records: pa.Table, events: Sequence[Any], canonical: Sequence[bool]) -> pa.Table:
+    """Return a table of events of one kind. Key, headers and value are null if they can be derived from the event."""
+    form = form_of(kind)
+    keys, headers, values = (values_of(records[name]) for name in ("record_key", "headers", "value"))
+    if form is None:
+        columns: Mapping[str, Sequence[Any]] = {**envelope(events), "event": values}
+        schema, exact = EVENTS, [True] * len(events)
+    else:
+        columns, restorable = form.to_columns(events)
+        schema, exact = form.schema, list(map(and_, canonical, restorable))
+    for row, event in compress(enumerate(events), exact):
+        if keys[row] == key_of(event):
+            keys[row] = None
+        if headers[row] and headers[row] == packed(headers_of(event)):
+            headers[row] = None
+    underived = [None if is_exact else value for value, is_exact in zip(values, exact, strict=True)]
+    stored = {name: records[name].combine_chunks() for name in RECORD_COLUMNS.names[:-3]}
+    stored |= {"record_key": keys, "headers": headers, "value": underived}
+    return table_of({**columns, **stored}, pa.schema([*schema, *RECORD_COLUMNS]))

@@ -1,0 +1,183 @@
+"""Verifies that nothing in a lake has been changed, lost, added or reordered since it was written.
+
+A chain cannot show that its newest end was cut off together with the head. To detect that too, keep the digests in
+`Report.heads` elsewhere and pass them to the next verification. An archiver and a compaction may run at the same time.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from dataclasses import dataclass
+from hashlib import sha256
+from pathlib import Path
+
+import msgspec
+
+from quorum.archive.lake.chains import Fault, Link, Partition, partitions_of, read_settled
+from quorum.archive.lake.journal import TOPIC as JOURNAL
+from quorum.archive.lake.kafkarecord import table_sha256s
+from quorum.archive.lake.links import File
+from quorum.archive.lake.records import read_table
+from quorum.connectors.store.protocol import Store
+from quorum.schemas.errors import FileAccess, StoreError
+
+THREADS = 8
+_SEGMENT = re.compile(r"-(\d{4})-(\d{20})(\.c\d{8})?\.parquet$")
+
+
+@dataclass
+class Report:
+    """Result of a verification."""
+
+    faults: list[Fault]
+    segments: int
+    rows: int
+    files: int
+    bytes: int
+    heads: dict[str, str]
+    """SHA-256 of the newest manifest by `TOPIC/PARTITION`."""
+    chains: list[Partition]
+
+
+def verify(
+    store: Store,
+    *,
+    topics: Sequence[str] = (),
+    deep: bool = False,
+    heads: Mapping[str, str] | None = None,
+    progress: Callable[[int, int], None] = lambda _done, _total: None,
+) -> Report:
+    """Verify the chains, and the size and SHA-256 of every file; with `deep`, also the records in them.
+
+    `heads` are digests from an earlier verification, which must still be in their chains. `progress` is called with the
+    bytes done and the total. Raises StoreError if there is no lake, or if it cannot be read.
+    """
+    faults: list[Fault] = []
+    with threads(THREADS) as pool:
+        partitions = partitions_of(store, topics)
+        stored = _listed(store, topics)  # before the chains, so that files written in the meantime are no fault
+        chains = list(pool.map(lambda partition: read_settled(store, partition[0], partition[1], faults), partitions))
+        _check_heads(chains, heads or {}, faults)
+        _check_listing(store, chains, stored, faults)
+        _check_files(store, chains, pool, progress, faults)
+        if deep:
+            links = [(chain, link) for chain in chains for link in chain.links]
+            for done, found in enumerate(pool.map(lambda each: _content_fault(store, *each), links), 1):
+                faults += [found] if found else []
+                progress(done, len(links))
+    manifests = [link.manifest for chain in chains for link in chain.links]
+    present = [file for chain in chains for file, _ in chain.files.values()]
+    return Report(
+        faults=sorted(set(faults)),
+        segments=len(manifests),
+        rows=sum(manifest.rows for manifest in manifests),
+        files=len(present),
+        bytes=sum(file.bytes for file in present),
+        heads={chain.name: chain.links[-1].sha256 for chain in chains if chain.links},
+        chains=chains,
+    )
+
+
+@contextmanager
+def threads(count: int) -> Iterator[ThreadPoolExecutor]:
+    """Yield a thread pool that starts no further tasks after an error or an interrupt."""
+    pool = ThreadPoolExecutor(count)
+    try:
+        yield pool
+    finally:
+        pool.shutdown(cancel_futures=True)
+
+
+def _check_heads(chains: Sequence[Partition], heads: Mapping[str, str], faults: list[Fault]) -> None:
+    digests = {chain.name: {link.sha256 for link in chain.links} for chain in chains}
+    for name, digest in heads.items():
+        if digest not in digests.get(name, ()):
+            reason = (
+                f"the head {digest[:12]}… that you saved is not in the chain: newest segments were removed or rewritten"
+            )
+            faults.append(Fault(name, reason))
+
+
+def _listed(store: Store, topics: Sequence[str]) -> list[str]:
+    roots = [f"raw/{topic}/" for topic in topics] + ["journal/"] * (JOURNAL in topics)
+    return [listed.key for root in roots or ["raw/", "journal/"] for listed in store.list(root)]
+
+
+def _check_listing(store: Store, chains: Sequence[Partition], stored: Sequence[str], faults: list[Fault]) -> None:
+    """Add a fault for each file in the store that no chain names."""
+    known_files: set[str] = set()
+    planned: dict[tuple[str, int], set[int]] = defaultdict(set)
+    for chain in chains:
+        known_files.update(chain.files, *(merge.names for merge in chain.planned_merges.values()))
+        planned[chain.topic, chain.partition] |= chain.planned
+    for name in stored:
+        if name in known_files:
+            continue
+        topic = JOURNAL if name.startswith("journal/") else name.split("/")[1]
+        found = _SEGMENT.search(name)
+        is_planned = found is not None and int(found[2]) in planned[topic, int(found[1])]
+        if not is_planned and store.get(name) is not None:  # otherwise a merge has replaced it in the meantime
+            partition = f"/{int(found[1])} [{int(found[2]):,}, …)" if found else ""
+            faults.append(Fault(f"{topic}{partition}", f"{name} is not in any manifest"))
+
+
+def _check_files(
+    store: Store,
+    chains: Sequence[Partition],
+    pool: ThreadPoolExecutor,
+    progress: Callable[[int, int], None],
+    faults: list[Fault],
+) -> None:
+    files = [each for chain in chains for each in chain.files.values()]
+    total, done = sum(file.bytes for file, _ in files), 0
+    faulty: dict[str, Fault] = {}
+    for (file, _), found in zip(files, pool.map(lambda each: _file_fault(store, *each), files), strict=True):
+        if found:
+            faulty[file.name] = found
+        done += file.bytes
+        progress(done, total)
+    for chain in chains:
+        if names := faulty.keys() & chain.files.keys():
+            merged_since = read_settled(store, chain.topic, chain.partition, []).moved.keys() - chain.moved.keys()
+            faults += [faulty[name] for name in names - merged_since]
+
+
+def _file_fault(store: Store, file: File, segment: str) -> Fault | None:
+    data = store.get(file.name)
+    if data is None:
+        return Fault(segment, f"{file.name} is missing")
+    if len(data) != file.bytes:
+        return Fault(segment, f"{file.name} has {len(data):,} bytes, not {file.bytes:,}")
+    if sha256(data).hexdigest() != file.sha256:
+        return Fault(segment, f"{file.name} was changed: its SHA-256 differs")
+    return None
+
+
+def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:
+    manifest = link.manifest
+    try:
+        records = read_table(store, [manifest], chain.moved)
+    except StoreError as error:
+        return Fault(link.segment, f"its records cannot be read: {error}")
+    if len(records) != manifest.rows or table_sha256s(records, [len(records)]) != [manifest.content_sha256]:
+        return Fault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
+    return None
+
+
+def read_heads(file: Path, topics: Sequence[str]) -> dict[str, str]:
+    """Return the saved heads of these topics, or of all. Raises StoreError."""
+    try:
+        found = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StoreError(f"{file}: is not a file written by --save-heads: {error}") from None
+    return {name: sha for name, sha in found.items() if not topics or name.rpartition("/")[0] in topics}
+
+
+def save_heads(path: Path, heads: dict[str, str]) -> None:
+    """Write heads for `read_heads`. Raises StoreError."""
+    with FileAccess(path, "written", StoreError):
+        path.write_bytes(msgspec.json.format(msgspec.json.encode(heads, order="sorted"), indent=2) + b"\n")

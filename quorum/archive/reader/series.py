@@ -1,0 +1,53 @@
+"""Reads an archive's series, and its funding rates as the series `funding`. They stay in memory: 32 bytes a number."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
+from quorum.archive.columns import CHECKS, faults
+from quorum.archive.folders import by_value
+from quorum.schemas.base import MARKET
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.market import FUNDING
+from quorum.archive.reader.files import SourceFile, parts
+
+SERIES = ("series", "funding")
+"""Kinds of files that hold series."""
+
+
+def may_read_series(book: Book) -> bool:
+    """Return whether a book may need any, without running its code. A model can import its features from elsewhere."""
+    if book.has_tools or any(slot.is_expression and "series" in slot.name for slot in book.slots):
+        return True
+    return not isinstance(rule := book.strategy.rule, str) and (rule.files is not None or "series" in rule.source)
+
+
+def read_series(files: Iterable[SourceFile], instruments: tuple[str, ...], end_ns: int) -> dict[str, Published]:
+    """Return what was published for these instruments before `end_ns`, by name. Raises ArchiveError at a bad row."""
+    tables = [
+        table for file in files for table in _tables(file, pa.array([MARKET, *instruments]), end_ns) if len(table)
+    ]
+    named = by_value(pa.concat_tables(tables).sort_by("observed_at"), "name") if tables else ()
+    return {name: Published(*(np.array(rows[field]) for field in Published._fields)) for name, rows in named}
+
+
+def _tables(file: SourceFile, keys: pa.Array, end_ns: int) -> Iterator[pa.Table]:
+    for row, table in parts(file):
+        columns = {check.field: table[check.field].to_numpy() for check in CHECKS[file.kind]}
+        for check, broken in faults(file.kind, columns):
+            at = int(broken.argmax())
+            raise ArchiveError(
+                f"{file.place}: row {row + at + 1:,}: {check.field} {columns[check.field][at]} {check.reason}"
+            )
+        if is_funding := file.kind == "funding":  # a journal has it after the bars of the same time
+            columns["observed_at"] = columns["observed_at"] + 1
+        columns["value"] = columns.pop("rate" if is_funding else "reading")
+        columns["name"] = pa.repeat(FUNDING, len(table)) if is_funding else table["name"]
+        columns["instrument"] = pc.add(pc.index_in(table["key"], keys).cast(pa.int64()), EVERY_INSTRUMENT)
+        yield pa.table(columns).filter(columns["observed_at"] < end_ns).drop_null()

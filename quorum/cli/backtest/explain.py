@@ -1,0 +1,168 @@
+"""`quorum explain`: where the profit of a run came from, what each voter earned, and whether it is luck."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.options import AsJson, refuse_options
+from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
+from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.reports.pages.attribution import Attribution
+    from quorum.reports.pages.earnings import VoterEarnings
+    from quorum.research.luck.verdict import Verdict
+
+BAR_CHARS = 10
+_BY = typer.Option(help="Only this table: source, model, instrument, regime, side, holding or hour. Repeatable.")
+_SILENT = typer.Option(metavar="VOTER", help="With --orders: another voter that abstains. Repeatable.")
+
+
+def explain(
+    ctx: typer.Context,
+    folder: Annotated[Path, typer.Argument(metavar="RUN|SWEEP", help="Folder of a run, or of a sweep.")],
+    by: Annotated[list[str] | None, _BY] = None,
+    other_trials: Annotated[int, typer.Option(help="Tries on this data that Quorum has not logged.")] = 0,
+    voters: Annotated[bool, typer.Option("--voters", help="Add what each voter earned, net of its bill.")] = False,
+    orders: Annotated[str, typer.Option(metavar="VOTER", help="List only the orders that this voter changed.")] = "",
+    silent: Annotated[list[str] | None, _SILENT] = None,
+    archive: Annotated[str | None, typer.Option(help="With --voters: the run's archive, if it has moved.")] = None,
+    workers: Annotated[int, typer.Option(min=1, help="With --voters: processes; each loads the archive.")] = 1,
+    keep: Annotated[bool, typer.Option(help="With --voters: add the earnings to the run and its report.")] = True,
+    as_json: AsJson = False,
+) -> None:
+    """Show where a run's profit came from, and whether it is luck.
+
+    The profit is split into market, timing, sizing and costs, and by model, instrument, regime, side, holding time and
+    hour. Each table adds up to the change in equity.
+
+    The more backtests you make on the same data, the better the best one looks. Quorum logs its own in
+    QUORUM_TRIAL_LOG, and judges a run, or the first row of a sweep, against what so many tries would find by chance.
+    What holding the market would have earned does not count as skill.
+
+    --voters replays the run for every combination of voters while the others abstain: 8 replays for 3 voters. A voter's
+    share is what it adds on average (its Shapley value). Answers come from the run, so no model is paid.
+
+    Example: quorum explain runs/btc --by source --voters
+
+    Example: quorum explain runs/btc-sweep
+    """
+    from quorum.research.luck.choice import read_choice
+    from quorum.storage.rundir import BOOK
+
+    if orders:
+        refuse_options(ctx, "--orders", "by", "other_trials", "workers", "keep")
+        _print_orders(folder, orders, silent or [], archive, as_json)
+        return
+    if silent:
+        raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
+    is_run = (folder / BOOK).is_file()
+    choice = read_choice(folder)
+    if not is_run:
+        refuse_options(ctx, "a sweep, which keeps no logs", "by", "voters")
+    if not voters:
+        refuse_options(ctx, "an explanation without --voters", "archive", "workers", "keep")
+    verdict = choice.verdict(other_trials)
+    profit = _attribution(folder, by) if is_run else None
+    earned = _earnings(folder, archive, workers, keep) if voters else None
+    if as_json:
+        print_json({"judged": choice.chosen.name, "profit": profit, "voters": earned, "luck": verdict})
+        return
+    if profit:
+        _print_profit(profit)
+    if earned:
+        _print_earnings(earned, folder if keep else None)
+    _print_luck(verdict, choice.chosen.name, profit.notes if profit else [])
+
+
+def _attribution(run: Path, by: list[str] | None) -> Attribution:
+    from msgspec.structs import replace
+
+    from quorum.reports.pages.attribution import TITLES, attribute
+    from quorum.reports.pages.compare import Finished
+
+    keys = [one_of(TITLES, key, "table") for key in by or TITLES]
+    finished = Finished.read(run)
+    found = attribute(finished.results())
+    return replace(found, by={key: found.by[key] for key in keys}, notes=[*finished.caveats, *found.notes])
+
+
+def _print_profit(found: Attribution) -> None:
+    from rich.text import Text
+
+    from quorum.display.formats import signed
+    from quorum.reports.pages.attribution import TITLES
+
+    rows: list[tuple[str | Text, ...]] = []
+    for key, parts in found.by.items():
+        rows.append((Text(TITLES[key], "bold"),))
+        most = max((abs(part.pnl) for part in parts), default=0) or 1
+        for part in parts:
+            length = round(BAR_CHARS * part.pnl / most)
+            bar = f"{'█' * -length:>{BAR_CHARS}}│{'█' * length}"
+            rows.append((f"  {part.name}", f"{part.trades:,}" if part.trades else "", signed(part.pnl), bar))
+        rows.append(())
+    print_table(("", "Trades", found.currency), [*rows, (Text("Each adds up to", "bold"), "", signed(found.profit))])
+    say(*found.notes, "")
+
+
+def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> None:
+    from quorum.research.luck.verdict import LIMITS, explained
+
+    emphasize(verdict.sentence)
+    say(f"Judged: {judged}")
+    print_caveats(caveat for caveat in verdict.caveats if caveat not in already_printed)
+    if verdict.figures:
+        print_table((), explained(verdict))
+        say(LIMITS)
+
+
+def _earnings(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEarnings:
+    """Replay every coalition of a run's voters with a progress bar. With `keep`, add the result to the run."""
+    from quorum.connectors.store.protocol import place_of
+    from quorum.display.console import fetch_progress
+    from quorum.reports.pages.compare import Finished
+    from quorum.reports.pages.earnings import keep_earnings
+    from quorum.research.earnings.shares import earnings_of
+
+    finished = Finished.read(run)
+    replays = 2 ** len(finished.book.analysts.models)
+    with fetch_progress(f"{replays:,} replays", replays) as advance:
+        found = earnings_of(finished, place_of(archive) if archive else None, workers, advance)
+    if keep:
+        keep_earnings(found, run)
+    return found
+
+
+def _print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
+    """Print each voter's share, bill and net, and where to find the orders behind them."""
+    from quorum.reports.pages.earnings import HEADINGS
+    from quorum.storage.rundir import EARNINGS, REPORT
+
+    *voters, total = ((each.label, *each.cells()) for each in (*found.rows, found.total))
+    print_table(HEADINGS, [*voters, (), total], f"What each voter earned, {found.currency}")
+    kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""
+    say(*found.notes(), f"For the orders behind each share, use --orders VOTER{kept}", "")
+
+
+def _print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:
+    """Print the orders that a voter changed."""
+    from quorum.connectors.store.protocol import place_of
+    from quorum.display.console import fetch_progress
+    from quorum.reports.pages.compare import Finished
+    from quorum.reports.pages.earnings import ORDER_HEADINGS
+    from quorum.research.earnings.shares import step_of
+
+    finished, replays = Finished.read(run), 2 + bool(silent)
+    with fetch_progress(f"{replays} replays", replays) as advance:
+        step = step_of(finished, voter, silent, place_of(archive) if archive else None, advance)
+    if as_json:
+        print_json(step)
+        return
+    if step.orders:
+        print_columns([ORDER_HEADINGS, *(order.cells() for order in step.orders)])
+    say(step.sentence)

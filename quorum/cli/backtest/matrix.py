@@ -1,0 +1,89 @@
+"""`quorum sweep MATRIX.yaml`: runs a matrix of backtests on this machine or on a Ray cluster."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+
+from loky import cpu_count
+
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
+from quorum.display.formats import measured, short_labels
+from quorum.replay.pool import LocalPool, Pool
+from quorum.research.experiments.experiment import check_periods, count_rows, preview_of, price_sentence
+from quorum.research.experiments.folds import Folds, folds_of
+from quorum.research.experiments.outputs import PAGE, run_into, shown_metrics
+from quorum.research.experiments.plan import Plan
+from quorum.research.experiments.reading import load_plan
+from quorum.research.experiments.summary import HOW_RANKED, Summary
+from quorum.schemas.errors import BookError
+
+SHOWN = 10
+MAX_ROWS = 200_000
+"""All outcomes are in memory, about 40 kB for a year."""
+
+
+def run_matrix(
+    matrix: Path, overrides: list[str] | None, out: Path | None, workers: int | None, ray: str | None, estimate: bool
+) -> None:
+    """Run a matrix and print its ranking, or only estimate its size and cost. Exits 1 if rows failed."""
+    if ray and workers:
+        raise BookError("--ray uses every core of the cluster; leave out --workers")
+    plan = load_plan(matrix, overrides)
+    folds, folder = folds_of(plan), out or Path("runs") / f"{matrix.stem}-experiment"
+    cassette = matrix.parent / plan.matrix.cassette if plan.matrix.cassette else folder / "cassette"
+    if (rows := count_rows(plan, folds)) > MAX_ROWS:
+        raise BookError(f"{matrix}: {rows:,} rows exceed the limit of {MAX_ROWS:,}; use fewer values, or a search")
+    if estimate:
+        _estimate(plan, folds, cassette)
+        return
+    if plan.matrix.budget_usd is None:
+        preview = preview_of(plan)
+        if any(book.models[name].costs_money for book in preview.asking.values() for name in book.asked):
+            price = price_sentence(plan, preview, folds, cassette)
+            raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
+    left = f"{folder} keeps the finished rows, so repeat the command to resume"
+    with interruptible(left), closing(pool_of(ray, workers)) as pool:
+        summary, replayed = run_into(folder, plan, folds, pool, cassette)
+    _print(summary)
+    say(f"{summary.rows:,} rows, {replayed:,} replayed now; ${summary.spent_usd:,.4f} spent on models so far")
+    say(folder / PAGE)
+    if summary.failures:
+        fail()
+
+
+def pool_of(ray: str | None, workers: int | None) -> Pool:
+    """Return a Ray cluster, or processes of this machine."""
+    if ray:
+        from quorum.research.experiments.cluster import RayPool
+
+        return RayPool(ray)
+    return LocalPool(workers or cpu_count())
+
+
+def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
+
+    preview = preview_of(plan)
+    check_periods(plan, preview)
+    say(f"up to {count_rows(plan, folds):,} rows; {price_sentence(plan, preview, folds, cassette)}")
+    if invalid := preview.invalid.total():
+        fail(
+            f"{invalid:,} of {invalid + len(preview.books):,} candidates would fail and are not priced;"
+            f" the first: {next(iter(preview.invalid))}"
+        )
+
+
+def _print(summary: Summary) -> None:
+
+    metrics, best = shown_metrics(summary), summary.ranking[:SHOWN]
+    rows = []
+    for rank, one in enumerate(best, start=1):
+        figures = (measured(one.metrics.get(metric.name), metric.unit) for metric in metrics)
+        rows.append((one.excluded or str(rank), *map(str, one.setting.values()), *figures))
+    emphasize(summary.conclusion, summary.out_of_sample)
+    title = f"\nin hindsight, by {summary.matrix.rank_by}: first {len(best)} of {len(summary.ranking):,}"
+    print_table(("", *short_labels(best[0].setting), *(metric.label for metric in metrics)), rows, title)
+    if any(one.excluded for one in summary.ranking):
+        say(HOW_RANKED)
+    print_caveats(summary.caveats)
+    say(*(f"{count:,} failed: {why}" for why, count in list(summary.failures.items())[:SHOWN]))

@@ -1,0 +1,180 @@
+"""`quorum replay` and `quorum audit`: backtest a book on an archive, and verify a run against its log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from quorum.cli.cluster import cluster
+from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.printing import print_json, say
+from quorum.runtime.garbage_collection import gc_paused
+from quorum.runtime.interrupt import INTERRUPTED
+from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_span
+
+if TYPE_CHECKING:
+    from quorum.replay.settings import Settings
+    from quorum.schemas.book.book import Book
+
+_OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
+_OUT = typer.Option(
+    help="Folder for the run. Default: runs/BOOK, plus what --set changes, which each replay replaces; none for a RUN."
+)
+_LOG = typer.Option(
+    help="decisions: omit questions and answers; none: no log, no report. Only full logs can be audited."
+)
+_ENGINE = typer.Option(
+    help="kafka: rehearse on Kafka with the live components, on separate topics and without a report; "
+    "journal: repeat the book's live session from the lake that --archive names."
+)
+_WITHOUT = typer.Option(metavar="VOTER", help="For a RUN: voter or candidate to leave out. Repeatable.")
+_WITH = typer.Option("--with", metavar="VOTER", help="For a RUN: built-in voter, or model of the book, to add.")
+
+
+def replay(
+    ctx: typer.Context,
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|RUN", help="Book to backtest, or a run to change.")],
+    overrides: Overrides = None,
+    archive: Archive = None,
+    start: Start = None,
+    end: End = None,
+    speed: Annotated[str, typer.Option(help="max, or a multiple of real time: 1x, 1000x.")] = "max",
+    out: Annotated[Path | None, _OUT] = None,
+    force: Annotated[bool, typer.Option("--force", help="Replace a different run in the folder of --out.")] = False,
+    verdicts: Verdicts = None,
+    cassette: Cassette = None,
+    report: Annotated[bool, typer.Option(help="Write report.html.")] = True,
+    log: Annotated[Literal["full", "decisions", "none"], _LOG] = "full",
+    as_json: AsJson = False,
+    engine: Annotated[Literal["local", "kafka", "journal"], _ENGINE] = "local",
+    without: Annotated[list[str] | None, _WITHOUT] = None,
+    added: Annotated[list[str] | None, _WITH] = None,
+    rule: Annotated[str | None, typer.Option(help="For a RUN: another rule, built in or a .py file.")] = None,
+) -> None:
+    """Backtest a book, or repeat a run with a change.
+
+    A book trades on its archive against a simulated exchange, and gets a report. The same book and archive give the
+    same log, byte for byte. Ctrl-C leaves a readable, partial result.
+
+    A run is repeated on its own period, data and recorded answers, and shown beside the original. No paid model is
+    called: a question without a recorded answer goes unanswered, unless it is for a built-in voter.
+
+    Example: quorum replay examples/btc.yaml --from 2024-01-02 --set risk.order_pct=5
+
+    Example: quorum replay runs/btc --set venue.taker_bps=10 --without textblob
+    """
+    if book.is_dir():
+        from quorum.cli.backtest.whatif import what_if
+
+        refuse_options(ctx, "a run, which is repeated as it was made", *_OF_A_BOOK)
+        what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json, force=force)
+        return
+    refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
+    with gc_paused(is_lasting=True):
+        from quorum.cli.backtest.running import run_replay
+        from quorum.replay.settings import Settings
+        from quorum.storage.book.files import load_book, run_folder
+
+        span, read = parse_span(start, end), load_book(book, overrides, archive)
+        folder, pace = out or run_folder(read, book, overrides), parse_speed(speed)
+        settings = Settings.of(
+            read, book, archive, span, verdicts, cassette=cassette, out=folder, speed=pace, report=report, log=log
+        )
+    _check_engine(engine, settings)
+    if out and not force:
+        settings.check_replaceable(read)
+    {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json)
+
+
+def _check_engine(engine: str, settings: Settings) -> None:
+    """Raise BookError if an option does not apply to this engine."""
+    if engine != "local" and settings.log != "full":
+        raise BookError(f"--engine {engine} writes the full log; omit --log {settings.log}")
+    if engine == "kafka" and settings.cassette is not None:
+        raise BookError(
+            "--engine kafka asks no models; use `quorum models record`, then pass the cassette as --verdicts"
+        )
+    if engine == "journal" and (settings.speed or settings.verdicts):
+        raise BookError("--engine journal uses the session's own timing and answers; omit --speed and --verdicts")
+
+
+def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
+    """Replay a book through Kafka and print the result."""
+    from quorum.replay.progress import replay_progress
+    from quorum.streams.rehearsal.run import rehearse
+    from quorum.streams.shutdown import stop_on_signal
+
+    kafka = cluster()
+    with stop_on_signal() as stopping, replay_progress() as on_progress:
+        done = rehearse(kafka, book, settings, on_progress, stopping)
+    if as_json:
+        print_json(done)
+    else:
+        events = f"{done.journal_entries:,} events through Kafka, {done.derived_events:,} derived"
+        say(f"{events}, log_sha256 {done.log_sha256}", settings.out)
+    if stopping.is_set():
+        raise typer.Exit(INTERRUPTED)
+
+
+def _replay_session(book: Book, settings: Settings, as_json: bool) -> None:
+    """Replay a live session from a lake and print the result."""
+    from quorum.cli.backtest.running import print_result
+    from quorum.replay.progress import replay_progress
+    from quorum.streams.lake.session import Session
+    from quorum.streams.shutdown import stop_on_signal
+
+    with stop_on_signal() as stopping, replay_progress() as on_progress:
+        summary = Session(book, settings).run(on_progress, stopping)
+    print_result(summary, settings, as_json)
+
+
+def audit(
+    run: Annotated[Path, typer.Argument(metavar="RUN", help="Folder of the run.")],
+    archive: Annotated[str | None, typer.Option(help="The run's archive, if it has moved.")] = None,
+    code: Annotated[
+        list[Path] | None,
+        typer.Option(help="Your copy of a Python file that the book named; repeat for each. No other code is run."),
+    ] = None,
+) -> None:
+    """Repeat a run and check that it gives the same log.
+
+    Lists what this proves and what is taken on trust. A replay is repeated in full, including the simulated exchange;
+    no model is asked. A live session is repeated from the inputs in its journal. Exits 1 at the first difference, and 4
+    if an agent failed in the run and fails again.
+
+    Example: quorum audit runs/btc
+
+    Example: quorum audit runs/rsi --code rsi.py
+    """
+    from quorum.connectors.store.protocol import place_of
+    from quorum.replay.audit.run import audit as repeat
+    from quorum.storage.rundir import open_run
+
+    root = open_run(run).root
+    with gc_paused():
+        audited = repeat(root, None if archive is None else place_of(archive), code or ())
+    market = f"{audited.market_events:,} market events and " if audited.market_events else ""
+    early = "; the run ends before its archive does" if audited.ends_early else ""
+    say(
+        f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"
+        f" entries, every byte equal{early}"
+    )
+    for title, lines in (("proven", audited.proven), ("taken on trust", audited.trusted)):
+        single_lines = (" ".join(line.splitlines()) for line in lines)  # an archive's name may span several lines
+        say(f"{title}:", *(f"  - {line}" for line in single_lines))
+
+
+def parse_speed(text: str) -> float | None:
+    """Parse `1000x` to 1000.0 and `max` to None. Raises BookError on anything else."""
+    if text == "max":
+        return None
+    try:
+        speed = float(text.removesuffix("x"))
+    except ValueError:
+        speed = 0.0
+    if not 0 < speed < float("inf"):
+        raise BookError(f"--speed {text!r} is not a speed; use max, or a multiple of real time such as 1000x")
+    return speed

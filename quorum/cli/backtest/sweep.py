@@ -1,0 +1,113 @@
+"""`quorum sweep`: replays a book under many combinations of settings, or runs a matrix, and ranks the results."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.printing import emphasize, fail, print_caveats, print_table, say
+from quorum.runtime.interrupt import INTERRUPTED
+from quorum.schemas.errors import BookError
+from quorum.storage.book.overrides import check_not_varied, parse_vary
+from quorum.storage.span import parse_span
+
+if TYPE_CHECKING:
+    from quorum.reports.measures.outcome import Outcome
+    from quorum.research.luck.verdict import Verdict
+
+SHOWN = 10
+COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
+BOOK_WORKERS = 2
+_VARY = typer.Option(metavar="PATH=VALUES", help="FROM:TO:STEP or A,B,C, as in risk.order_pct=1:20:1. Repeatable.")
+_WORKERS = typer.Option(
+    min=1, help=f"Processes; each keeps the archive in memory. Default: {BOOK_WORKERS}, or one per core for a matrix."
+)
+
+
+def sweep(
+    ctx: typer.Context,
+    file: Annotated[Path, typer.Argument(metavar="BOOK.yaml|MATRIX.yaml", help="Book to vary, or a matrix.")],
+    vary: Annotated[list[str] | None, _VARY] = None,
+    overrides: Overrides = None,
+    archive: Archive = None,
+    start: Start = None,
+    end: End = None,
+    verdicts: Verdicts = None,
+    cassette: Cassette = None,
+    out: Annotated[Path | None, typer.Option(help="Default: runs/BOOK-sweep, or runs/MATRIX-experiment.")] = None,
+    workers: Annotated[int | None, _WORKERS] = None,
+    ray: Annotated[str | None, typer.Option(metavar="auto|ADDRESS", help="For a matrix: use a Ray cluster.")] = None,
+    estimate: Annotated[bool, typer.Option("--estimate", help="For a matrix: only print size and cost.")] = False,
+) -> None:
+    """Backtest many settings, rank them, and say whether the best could be luck.
+
+    A book is replayed with every combination of the values of --vary. Each row equals the result of `quorum replay`
+    with those settings, but identical questions are asked once. Ctrl-C keeps the finished rows.
+
+    A matrix also varies books, models, periods, seeds and samples, and with `validation` tests the choice on days that
+    it has not seen. Repeat the command to resume: a row runs again only if it failed, or if its book, code or data
+    changed. Exits 1 if rows of a matrix failed.
+
+    Example: quorum sweep examples/btc.yaml --vary risk.order_pct=5:50:5 --vary strategy.stop_atr=2,3,4
+
+    Example: quorum sweep examples/matrix.yaml
+    """
+    from quorum.connectors.files.strictyaml import read_yaml
+    from quorum.replay.settings import Sources
+    from quorum.research.experiments.sweep import settings_of
+    from quorum.research.experiments.sweep_runner import PAGE, run_sweep
+    from quorum.storage.book.files import build_book, read_settings
+    from quorum.storage.book.reading import reading
+
+    with reading(file):
+        written = read_yaml(file)
+    if isinstance(written, dict) and "books" in written:  # no book has that setting
+        from quorum.cli.backtest.matrix import run_matrix
+
+        refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")
+        run_matrix(file, overrides, out, workers, ray, estimate)
+        return
+    refuse_options(ctx, "a book, only to a matrix", "ray", "estimate")
+    data = read_settings(file, overrides, archive)
+    if not vary:
+        raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
+    varied = dict(map(parse_vary, vary))
+    check_not_varied(overrides, varied)
+    settings = settings_of(varied)
+    sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)
+    folder = out or Path("runs") / f"{file.stem}-sweep"
+    outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
+    _print(outcomes, verdict)
+    say(folder / PAGE)
+    if len(outcomes) < len(settings):
+        fail(f"interrupted; {len(outcomes)} of {len(settings)} settings are complete", code=INTERRUPTED)
+
+
+def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
+    """Print the verdict, the best settings, the settings without effect, and the failures."""
+    from quorum.cli.backtest.running import figure
+    from quorum.display.formats import short_labels
+    from quorum.reports.measures.outcome import HOW_RANKED, ranked, sweep_caveats
+
+    best = ranked(outcomes)[:SHOWN]
+    labels = short_labels(outcomes[0].setting if outcomes else ())
+    rows = (
+        (
+            *map(str, each.setting.values()),
+            *(figure(each.metrics.get(name)) for name in COLUMNS),
+            f"{each.orders:,}",
+            each.stopped.at[:10] if each.stopped else "no" if each.fills else "no trade",
+        )
+        for each in best
+    )
+    emphasize(verdict.sentence)
+    title = f"first {len(best)} of {len(outcomes):,}" if len(outcomes) > SHOWN else ""
+    print_table((*labels, "return %", "drawdown %", "Sharpe", "orders", "stopped"), rows, title)
+    if not all(each.traded_to_the_end for each in best):
+        say(HOW_RANKED)
+    print_caveats((*verdict.caveats, *sweep_caveats(outcomes)))
+    say(*sorted({f"failed: {each.failure}" for each in outcomes if each.failure}))

@@ -1,0 +1,71 @@
+"""Finds the log that `quorum why BOOK` reads, and returns the answer."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from quorum.cli.cluster import log_of
+from quorum.display.formats import moment
+from quorum.reports.explain.why_not import WhyNot, why_not
+from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.errors import BookError, QuorumError
+from quorum.storage.rundir import BOOK, open_run
+
+
+def answer(
+    book: str, since: int | None, at: int | None, archive: str | None, overrides: list[str] | None, *, each: bool
+) -> WhyNot:
+    """Explain a run's folder, a BOOK.yaml or the live book of this name. Raises QuorumError."""
+    path = Path(book)
+    is_run = (path / BOOK).is_file()
+    is_file = bool(path.suffix) and not path.is_dir()
+    is_live = not is_run and not is_file and path.name == book
+    if (archive or overrides) and not is_file:
+        raise BookError("--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings")
+    if is_live:
+        timeline = _followed(book.removeprefix("live:"), since or (at or time.time_ns()) - NS_PER_DAY)
+    else:
+        timeline = _replayed(path, archive, overrides, at) if is_file else read_timeline(open_run(path).root)
+    begin, end = timeline.time_at(timeline.first_seq), timeline.now
+    if (at is not None and not begin <= at <= end) or (since or 0) > end:
+        raise QuorumError(f"the log of {book} covers {moment(begin)} to {moment(end)} UTC; choose a time in between")
+    if at is None and not is_live:  # a replay's clock runs on after its data, where every price is stale
+        since, at = since or begin, max((prices.times.item(-1) for prices in timeline.market.values()), default=end)
+    return why_not(timeline, timeline.last_seq if at is None else timeline.seq_at(at), since, each=each)
+
+
+def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
+    """Backtest a book in a temporary folder."""
+    from quorum.cli.backtest.running import completed
+    from quorum.replay.settings import Settings
+    from quorum.storage.book.files import archive_of, load_book
+
+    book = load_book(path, overrides, archive)
+    if book.asks_outside:
+        raise BookError(f"{path}: `quorum why` calls no models; run `quorum replay`, then name the folder of that run")
+    with TemporaryDirectory(prefix="quorum-why-not-") as scratch:
+        out = Path(scratch) / "run"
+        end_ns = None if at is None else at + 7 * NS_PER_DAY  # the log must reach `at` even over a long weekend
+        completed(book, Settings(archive=archive_of(book, path, archive), out=out, end_ns=end_ns, report=False))
+        timeline = read_timeline(out)
+    timeline.caveats.append(f"This is a backtest of {path}. For the live book, run `quorum why {book.name}`.")
+    return timeline
+
+
+def _followed(name: str, since: int) -> Timeline:
+    """Read a live book's log."""
+    now = time.time_ns()
+    with closing(log_of(name).follower(max(now - since, NS_PER_DAY) / NS_PER_S)) as follower:
+        follower.catch_up()
+    if name not in follower.timelines:
+        known = f"live books: {', '.join(follower.timelines) or 'none'}"
+        raise QuorumError(follower.unreadable.get(name, f"{name!r} is neither a run nor a live book; {known}"))
+    timeline, state = follower.timelines[name], follower.overview.books[name].state(now)
+    if state in ("behind", "no worker", "no venue"):
+        timeline.caveats.insert(0, f"The book cannot trade now, because its state is “{state}”; see `quorum status`.")
+    return timeline

@@ -1,0 +1,147 @@
+"""`quorum strategy`: list the rules and indicators to build on, check a rule, and trust a file."""
+
+from __future__ import annotations
+
+import sys
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.options import Archive, Overrides
+from quorum.cli.printing import say
+from quorum.schemas.errors import BookError
+
+SYNTHETIC = ("BTC/USD@synthetic", "ETH/USD@synthetic")
+SYNTHETIC_DAYS = 21
+
+commands = typer.Typer(
+    help="List the built-in rules; check and trust your own. See docs/strategies.md.", no_args_is_help=True
+)
+
+
+def write_strategy(file: Path, template: str, *, force: bool) -> None:
+    """Start a strategy file as a copy of a rule that comes with Quorum. Raises QuorumError."""
+    from quorum.strategies.library import library
+
+    source = library()[one_of(library(), template, "rule")].source
+    try:
+        with file.open("w" if force else "x", encoding="utf-8") as written:
+            written.write(source)
+    except FileExistsError:
+        raise BookError(f"{file}: already exists; choose another name, or overwrite it with --force") from None
+    say(
+        f"Wrote {file}. Try it with `quorum strategy check {file}`, and name it in a book:\n\n"
+        f"    strategy: {{rule: {file.name}}}"
+    )
+
+
+@commands.command("list")
+def list_() -> None:
+    """List the rules and indicators that come with Quorum, with their settings.
+
+    Example: quorum strategy list
+    """
+    from quorum.agents import indicators
+    from quorum.agents.series.define import Definition
+    from quorum.agents.series.graph import settings_of
+    from quorum.agents.series.loading import rule_in
+    from quorum.strategies.library import library
+    from quorum.strategies.load import load
+
+    lines = ["Rules. Name one in a book, or copy it with `quorum new FILE.py --rule NAME`.", ""]
+    for name, code in library().items():
+        settings = ", ".join(f"{path}: {x:g}" for path, x in settings_of(rule_in(code, load(code))()).items())
+        lines += [f"  {name}{f'  with: {{{settings}}}' if settings else ''}", _summary(load(code)["__doc__"])]
+    offered = {name: getattr(indicators, name) for name in indicators.__all__}
+    lines += ["", "Indicators. Import them from quorum.indicators; docs/indicators.md defines them.", ""]
+    for name, each in offered.items():
+        if isinstance(each, Definition):
+            parameters = ", ".join(_parameter(name, each.defaults.get(name)) for name in each.parameters)
+            lines += [f"  {name}({parameters})", _summary(each.function.__doc__)]
+    lines += ["", f"Also: {', '.join(name for name, each in offered.items() if not isinstance(each, Definition))}"]
+    say(*lines)
+
+
+def _summary(docstring: object) -> str:
+    return f"      {str(docstring).splitlines()[0]}"
+
+
+def _parameter(name: str, default: object) -> str:
+    return f"{name}={default}" if isinstance(default, int | float) else name
+
+
+@commands.command("check")
+def check(
+    file: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py", help="A book, or a strategy file alone.")],
+    overrides: Overrides = None,
+    archive: Archive = None,
+    events: Annotated[int, typer.Option(min=1, help="Use at most this many market events.")] = 200_000,
+    within_s: Annotated[float, typer.Option("--within", min=1.0, max=86_400.0, help="Seconds to allow.")] = 600.0,
+) -> None:
+    """Check that a rule is pure, cannot see the future, and decides the same however it is run.
+
+    The rule is replayed whole, one event at a time, compiled, and with truncated and altered futures. No model is
+    asked. A strategy file alone is tried on three synthetic weeks of BTC and ETH. Exits 2 if the file cannot be loaded,
+    or takes too much time or memory, and 1 if it fails on the data.
+
+    The file runs in a process without your environment variables. A @model is ordinary Python, and can still open your
+    files: read it first. It is asked for the same rows in different batches and alone, and must answer the same.
+
+    Example: quorum strategy check rsi.yaml
+    """
+    from tempfile import TemporaryDirectory
+
+    from quorum.replay.check import check_book, first_events
+    from quorum.replay.synthetic import Scenario, write_archive
+    from quorum.schemas.book.model import model_of
+    from quorum.storage.book.files import admit_book, archive_of, read_settings
+    from quorum.strategies.confined import confined
+
+    is_alone = file.suffix == ".py"
+    if is_alone and (archive or overrides):
+        raise BookError(f"{file}: {'--archive' if archive else '--set'} needs a book; check a BOOK.yaml instead")
+    sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
+    sample["risk"] = {"max_position_pct": 1_000, "max_exposure_pct": 1_000}  # a portfolio may ask for any weights
+    settings = sample | {"strategy": {"rule": file.name}} if is_alone else read_settings(file, overrides, archive)
+    book = admit_book(settings, file)
+    code = book.strategy.rule
+    if isinstance(code, str):
+        raise BookError(f"{file}: its rule is {code}, which is built in; name a file as strategy.rule")
+    with TemporaryDirectory() as folder:
+        if is_alone:
+            write_archive(Path(folder), Scenario(SYNTHETIC, SYNTHETIC_DAYS, flash_crash=True, gaps=True))
+        place = Path(folder) if is_alone else archive_of(book, file, archive)
+        market, texts = first_events(book, place, events)
+    heading = f"{code} on {'a synthetic market' if is_alone else place}\n"
+    if model_of(book):  # said here, because the model could suppress what its own process says
+        heading += f"  {'purity':<13} not checked: a @model is ordinary Python, and may do whatever you may\n"
+    files = " or ".join(dict.fromkeys(each.file for each in (code, book.risk.code) if each))
+    for line in confined(partial(check_book, book, code, market, texts), files, within_s):
+        say(f"{heading}  {line}")
+        sys.stdout.flush()
+        heading = ""
+
+
+@commands.command("trust")
+def trust(paths: Annotated[list[Path], typer.Argument(help="Python files that you have read, or folders.")]) -> None:
+    """Let code run with your keys on this machine.
+
+    A file is trusted exactly as it is now, wherever its text appears: also in a run or a topic. Do this on the other
+    machines of a cluster before you apply a changed file.
+
+    A folder is trusted for the files directly in it, also after edits, whenever a command or its book names them.
+
+    Example: quorum strategy trust rsi.py
+    """
+    from quorum.connectors.files import trust as store
+    from quorum.connectors.files.code import read_code
+
+    for each in [path.resolve() if path.is_dir() else read_code(path) for path in paths]:
+        if isinstance(each, Path):
+            store.own_folder(each)
+        else:
+            store.trust(each)
+        say(f"{each} is trusted in {store.trust_folder()}")

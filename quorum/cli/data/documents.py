@@ -1,0 +1,45 @@
+"""`quorum import documents`: adds filings, reports and playbooks to a library."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from quorum.cli.printing import interruptible, say, tell
+from quorum.connectors.documents.embeddings import worst_cost
+from quorum.connectors.documents.files import Stated, read_documents
+from quorum.connectors.documents.library import Library
+from quorum.display.console import counted_progress
+from quorum.display.formats import moment
+from quorum.schemas.errors import ArchiveError
+from quorum.storage.documents import screened
+
+LIBRARY = "documents.sqlite"
+
+
+def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], model: str | None, *, dry: bool) -> None:
+    """Read all files, and then add their documents to the library in a folder. Raises QuorumError.
+
+    `stated` is the time, the key and the source of the documents that have none.
+    """
+    found = (file for path in paths for file in (sorted(path.rglob("[!.]*")) if path.is_dir() else [path]))
+    read = [each for file in found if not file.is_dir() for each in read_documents(file, Stated(*stated))]
+    documents = [kept for each in read if (kept := screened(each, tell)).passages]
+    if not documents:
+        raise ArchiveError(f"{paths[0]}: has no usable document; nothing was written")
+    times, passages = sorted(each.known_at for each in documents), sum(len(each.passages) for each in documents)
+    span = " to ".join(dict.fromkeys(map(moment, (times[0], times[-1]))))
+    say(f"documents: {len(documents):,}, passages: {passages:,}, known from {span} UTC")
+    used = model or (Library(into / LIBRARY).model if (into / LIBRARY).is_file() else "")
+    if usd := sum(worst_cost(used, text) for each in documents for text in each.passages.values()):
+        say(f"their embeddings cost at most ${usd:,.4f}")
+    if dry:
+        return
+    into.mkdir(parents=True, exist_ok=True)
+    library = Library(into / LIBRARY, create_with=model or "minilm")
+    if model not in (None, library.model):
+        raise ArchiveError(f"{into / LIBRARY}: has embeddings of {library.model}; omit --embeddings, or change --into")
+    with interruptible("repeat the command to continue"), counted_progress("Embedding") as show:
+        for done, document in enumerate(documents):
+            show(done, len(documents))
+            library.add(document)
+    say(f"To show them to a book's models, add to it: documents: {{library: {into / LIBRARY}}}")

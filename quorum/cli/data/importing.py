@@ -1,0 +1,310 @@
+"""`quorum import`: imports market data and texts from other formats into an archive, and reports faults in them."""
+
+from __future__ import annotations
+
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal, cast
+
+import msgspec
+import typer
+
+from quorum.display import formats
+from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
+from quorum.cli.options import pairs
+from quorum.cli.printing import interruptible, print_table, say, tell
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.fields import MAX_LEVELS
+from quorum.storage.span import parse_time
+
+if TYPE_CHECKING:
+    from quorum.archive.importers.report import Report
+    from quorum.archive.importers.settings import Kind, Settings
+
+MAX_TABLES = 3
+"""Maximum number of files whose reports are printed in full; with more files, each gets one line."""
+MAX_NAMED = 5
+
+
+EXAMPLES = """
+\b
+Files and folders, as brokers and data vendors export them:
+  quorum import AAPL.csv BTCUSDT-1m-2025-01.zip prices
+
+\b
+With names of your own, and with what a file does not tell:
+  quorum import prices --instrument "{symbol}/USD@us" --into stocks
+  quorum import EURUSD_H1.csv --instrument EUR/USD@oanda --tz America/New_York+7
+
+\b
+Texts; use --check to see the report without writing anything:
+  quorum import tweets.jsonl.gz --key BTC --source some_account --check
+
+\b
+Filings, reports and playbooks:
+  quorum import documents 10-K.htm --key AAPL --known-at 2024-11-01T06:01-04:00
+"""
+KINDS = ("bars", "ticks", "funding", "actions", "series", "tweets", "news", "documents")
+Paths = Annotated[
+    list[Path], typer.Argument(help=f"Files or folders. A first word may say what they contain: {', '.join(KINDS)}.")
+]
+InstrumentId = Annotated[
+    str, typer.Option(help="SYMBOL@venue, in which {symbol} and {file} are replaced. Default: {symbol}@file.")
+]
+Maps = Annotated[
+    list[str] | None, typer.Option("--map", help="OURS=THEIRS: name a column, or give its number; repeatable.")
+]
+ClockSkew = Annotated[
+    str,
+    typer.Option(help="Milliseconds to add to receive times; auto measures how far the recorder's clock was behind."),
+]
+
+
+def import_(
+    paths: Paths,
+    into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")] = Path("archive"),
+    instrument: InstrumentId = "",
+    maps: Maps = None,
+    interval: Annotated[str, typer.Option(help="Bar length: 15s, 1m, 4h, 1d.")] = "",
+    time_is: Annotated[
+        Literal["auto", "open", "close"], typer.Option(help="Whether a bar's time is its open or its close.")
+    ] = "auto",
+    time_format: Annotated[str, typer.Option(help="Format of unusual or ambiguous times: '%m/%d/%Y %H:%M'.")] = "",
+    tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York, UTC+2.")] = "",
+    key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: each row's symbol.")] = "",
+    source: Annotated[str, typer.Option(help="Author or publisher of texts without one.")] = "",
+    known_at: Annotated[str, typer.Option(help="When documents became known: 2025-01-31T16:30-05:00.")] = "",
+    embeddings: Annotated[Literal["minilm", "titan"] | None, typer.Option(help="Model for documents.")] = None,
+    symbol: Annotated[str, typer.Option(help="Symbols to take from a file with several: FB,META.")] = "",
+    decimal: Annotated[Literal[".", ","] | None, typer.Option(help="Decimal mark, if 1,234 could be either.")] = None,
+    clock_skew: ClockSkew = "auto",
+    delay_ms: Annotated[
+        int, typer.Option(help="Delay from event to receipt, if the source doesn't record it.", min=0)
+    ] = 0,
+    depth: Annotated[int, typer.Option(help="Levels of the order book to keep.", min=1, max=MAX_LEVELS)] = 1,
+    keep_suspicious: Annotated[bool, typer.Option("--keep-suspicious", help="Keep trades that LEAN flags.")] = False,
+    start: Annotated[str | None, typer.Option("--from", help="Start, UTC: 2017-03-01.")] = None,
+    end: Annotated[str | None, typer.Option("--to", help="End, UTC, exclusive.")] = None,
+    max_lost_pct: Annotated[float, typer.Option(help="Share of a file's rows that may be lost.", min=0, max=100)] = 1.0,
+    check: Annotated[bool, typer.Option("--check", help="Report only; write nothing.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print each report as a line of JSON.")] = False,
+) -> None:
+    """Import market data or texts, and report faults in them.
+
+    The format is recognized, and what a file does not tell is asked.
+    The report counts dropped rows, duplicates, gaps, outliers and clock skew; it is printed, and saved as JSON in the
+    archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
+    come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
+    many rows or mix symbols, or if an option has no effect.
+    """
+    from quorum.archive.importers.settings import Settings, parse_interval
+
+    has_kind = len(paths) > 1 and str(paths[0]) in KINDS
+    settings = Settings(
+        kind=cast("Kind", str(paths[0])) if has_kind else "auto",
+        instrument=instrument,
+        key=key,
+        source=source,
+        symbol=symbol,
+        mapping={ours.strip(): theirs for ours, theirs in pairs("--map", maps, "OURS=THEIRS").items()},
+        time_format=time_format,
+        time_is=time_is,
+        decimal=decimal or "",
+        tz=tz,
+        interval_ns=parse_interval(interval) if interval else 0,
+        clock_skew_ms=_skew(clock_skew),
+        delay_ms=delay_ms,
+        depth=depth,
+        keep_suspicious=keep_suspicious,
+        max_lost_pct=max_lost_pct,
+        start_ns=parse_time(start),
+        end_ns=parse_time(end),
+    )
+    if has_kind and str(paths[0]) == "documents":
+        from quorum.cli.data.documents import import_documents
+
+        if as_json or settings != Settings(kind=settings.kind, key=key, source=source):
+            raise ArchiveError("documents take only --into, --key, --source, --known-at, --embeddings and --check")
+        return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check)
+    if known_at or embeddings:
+        raise ArchiveError("--known-at and --embeddings are for documents; write `quorum import documents FILE`")
+    return _asking(partial(_import, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
+
+
+def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
+    """Try an import, and on a terminal try again with the answer to what the files do not tell."""
+    from msgspec.structs import replace
+
+    from quorum.archive.importers.settings import MissingOptionError, parse_interval
+
+    while True:
+        try:
+            return attempt(settings)
+        except MissingOptionError as missing:
+            if not sys.stdin.isatty():
+                raise
+            tell(str(missing))
+            answer = typer.prompt(missing.option, err=True).strip()
+            value = parse_interval(answer) if missing.field == "interval_ns" else answer
+            settings = replace(settings, **{missing.field: value})
+
+
+def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
+    """Import the files, and print each report as it is ready."""
+    from quorum.archive.importers.run import import_files
+
+    reports: list[Report] = []
+    with interruptible("files reported above are completely imported"), _progress(files) as progress:
+        for report in import_files(files, into, settings, dry=dry, progress=progress):
+            reports.append(report)
+            if as_json:
+                say(msgspec.json.encode(report).decode())
+            elif len(files) > MAX_TABLES or not report.rows_read:
+                say(_line(report))
+            else:
+                print_table((), _rows(report), f"{report.source}: {report.kind}")
+                say(_fate(report, into, dry=dry))
+            if report.rows_read and not report.rows_kept and not report.rows_outside:
+                raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
+    tell(*(f"warning: {each}" for each in (*_warnings(reports), *_mixed_lengths(reports, into))))
+    if len(files) > MAX_TABLES and not as_json:
+        for note, count in Counter(note for report in reports for note in report.notes).most_common(2 * MAX_NAMED):
+            say(f"note on {count:,} of the files: {note}")
+        say(_sum(reports, into, dry=dry))
+
+
+def _files(paths: list[Path]) -> list[Path]:
+    """Return the files to import, including those in folders, and print which files there are skipped."""
+    from quorum.archive.importers.run import files_below
+
+    files: list[Path] = []
+    for path in paths:
+        if not path.is_dir():
+            files.append(path)
+            continue
+        found, others = files_below(path)
+        files += found
+        if others:
+            tell(f"{path}: skipped by name: {_shortened([str(each) for each in others])}")
+    return files
+
+
+def _warnings(reports: list[Report]) -> Iterator[str]:
+    """Yield warnings that follow only from all files together. Raises ArchiveError if all are empty."""
+    empty = [report.source for report in reports if not report.rows_read and report.kind != "actions"]
+    if empty and len(empty) == len(reports):
+        raise ArchiveError(f"{_shortened(empty)}: no data found; nothing was written")
+    if empty:
+        yield f"{len(empty):,} of {len(reports):,} files are empty and were skipped: {_shortened(empty)}"
+    bars = [report for report in reports if report.kind == "bars" and report.rows_kept]
+    bars.sort(key=lambda report: (report.keys, report.first))
+    lengths = {report.gaps.unit: report.source for report in bars if report.gaps}
+    if len(lengths) > 1:
+        listed = ", ".join(f"{unit} ({source})" for unit, source in sorted(lengths.items()))
+        yield f"the files contain bars of several lengths: {listed}; if all should have the same length, set --interval"
+    for one, next_ in pairwise(bars):
+        if next_.first <= one.last and next_.keys == one.keys:
+            yield (
+                f"{one.source} and {next_.source} both contain {one.keys[0]} at {next_.first}; if each file has its own"
+                " instrument, name it after the file: --instrument '{file}/USD@venue'"
+            )
+            return
+
+
+def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
+    """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
+    from quorum.archive.importers.earlier import PreviousImports
+
+    keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}
+    if keys:
+        yield from mixed_lengths(each for each in PreviousImports(into).bar_lengths() if each[0] in keys)
+
+
+def _shortened(names: list[str]) -> str:
+    return ", ".join(names[:MAX_NAMED]) + (f" and {len(names) - MAX_NAMED:,} more" if len(names) > MAX_NAMED else "")
+
+
+def _skew(text: str) -> int | Literal["auto"]:
+    if text == "auto":
+        return "auto"
+    if text == "none":
+        return 0
+    try:
+        return int(text)
+    except ValueError:
+        raise ArchiveError(f"--clock-skew {text}: write auto, none or whole milliseconds") from None
+
+
+@contextmanager
+def _progress(paths: list[Path]) -> Iterator[Callable[[Path], Callable[[int], None]]]:
+    """Draw a progress bar of bytes read, and yield a function that returns a file's progress callback."""
+    from quorum.display.console import Bar
+
+    with Bar() as bar:
+        total = sum(path.stat().st_size for path in paths if path.is_file())
+        task = bar.add_task("", total=total)
+
+        def of(path: Path) -> Callable[[int], None]:
+            bar.update(task, description=path.name)
+            return lambda count: bar.update(task, advance=count)
+
+        yield of
+
+
+def _line(report: Report) -> str:
+    """Return the report of one file as a single line."""
+    from quorum.archive.importers.report import printable
+
+    if not report.rows_read:
+        return f"{printable(report.source)}: {'no corporate actions' if report.kind == 'actions' else 'empty'}, skipped"
+    outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
+    rows = f"{report.rows_kept:,} of {report.rows_read:,} rows kept, {report.rows_dropped:,} dropped{outside}"
+    return f"{printable(report.source)}: {_recognized(report)}; {rows}, {report.first} to {report.last}"
+
+
+def _recognized(report: Report) -> str:
+    length = f" of {formats.span(report.interval_ns)}" if report.interval_ns else ""
+    return f"{report.format} with {report.kind}{length}: {_shortened(report.keys)}"
+
+
+def _sum(reports: list[Report], into: Path, *, dry: bool) -> str:
+    """Return one line that sums up the reports of many files."""
+    imported, dropped = (sum(getattr(report, name) for report in reports) for name in ("rows_kept", "rows_dropped"))
+    where = "nothing was written" if dry else f"`quorum data check {into}` finds gaps between the files"
+    return f"{len(reports):,} sources: {imported:,} rows kept, {dropped:,} dropped; {where}"
+
+
+def _fate(report: Report, into: Path, *, dry: bool) -> str:
+    if dry or not report.rows_kept:
+        return f"{'checked only' if dry else 'no rows were kept'}: nothing was written"
+    return f"{report.files:,} {'file' if report.files == 1 else 'files'} in {into}"
+
+
+def _rows(report: Report) -> Iterator[tuple[str, str]]:
+    yield "recognized", _recognized(report)
+    outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
+    yield "rows", f"{report.rows_read:,} read, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}"
+    for reason, dropped in report.dropped.items():
+        yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
+    yield "span", f"{report.first} to {report.last}"
+    if report.actions:
+        yield "actions", ", ".join(f"{kind} {count:,}" for kind, count in report.actions.items())
+    if report.out_of_order:
+        yield "out of order", f"{report.out_of_order:,} rows were not in time order and have been sorted"
+    if report.gaps:
+        yield "gaps", describe_gaps(report.gaps)
+    yield "longest pause", f"{report.longest_pause_s:,.3f} s, after {report.longest_pause_at}"
+    if outliers := report.outliers:
+        moves = f"{outliers.rows:,} moves beyond 10 robust sigmas ({outliers.sigma_pct:g} % each), kept"
+        yield "outliers", f"{moves}; largest {outliers.largest_pct:+g} % at {outliers.largest_at}"
+        if outliers.spikes:
+            yield "spikes", describe_spikes(outliers)
+    if report.clock_skew_ms:
+        yield "clock skew", f"{report.clock_skew_ms:,} ms added to the receive times"
+    for note in report.notes:
+        yield "note", note

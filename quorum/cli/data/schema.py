@@ -1,0 +1,136 @@
+"""`quorum data schema`: prints or writes the JSON Schemas of events, and validates a producer's events."""
+
+from __future__ import annotations
+
+import gzip
+import sys
+import zlib
+from collections import Counter
+from collections.abc import Iterator
+from functools import cache
+from io import BufferedReader
+from pathlib import Path
+from time import time_ns
+from typing import Annotated
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.options import refuse_options
+from quorum.cli.printing import fail, print_columns, say
+from quorum.display.output import json_text
+from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError
+
+SHOWN_REFUSALS = 50
+"""Maximum number of refusals printed; the rest are counted."""
+
+
+def schema(
+    ctx: typer.Context,
+    event: Annotated[str, typer.Argument(metavar="[EVENT]", help="An event's name; omit it to list them.")] = "",
+    validate: Annotated[
+        Path | None, typer.Option(metavar="FILE", help="Validate JSON lines, one event per line; may be gzipped (.gz).")
+    ] = None,
+    out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write all schemas to DIR/schemas/.")] = None,
+    check: Annotated[
+        bool, typer.Option("--check", help="With --out: write nothing, and exit 1 if a file is out of date.")
+    ] = False,
+) -> None:
+    """Print an event's JSON Schema, or validate a file of events.
+
+    --validate checks types, bounds, unknown fields and times, which must not be in the future, as Quorum's readers do.
+    Each refusal names line, event, field and reason. It exits with 1 if any event is refused.
+
+    \b
+    Examples:
+      quorum data schema BarClosed
+      quorum data schema --validate events.jsonl
+      quorum data schema --out docs
+    """
+    if sum(map(bool, (event, validate, out))) > 1:
+        raise QuorumError("EVENT, --validate and --out are separate tasks; give one of them")
+    if out is not None:
+        _export(out, check=check)
+        return
+    refuse_options(ctx, "a command without --out", "check")
+    if validate is not None:
+        _validate(validate)
+    elif event:
+        sys.stdout.write(_schemas()[one_of(_schemas(), event, "event")])
+    else:
+        from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
+
+        print_columns((kind.__name__, f"topic {TOPIC_OF[kind]}") for kind in EVENT_TYPES)
+
+
+def _export(out: Path, *, check: bool) -> None:
+    schemas = out / "schemas"
+    expected = {schemas / f"{name}.json": text for name, text in _schemas().items()}
+    outdated = [path for path, text in expected.items() if not path.is_file() or path.read_text("utf-8") != text]
+    surplus = [path for path in sorted(schemas.glob("*.json")) if path not in expected]
+    if check:
+        if outdated or surplus:
+            fail(*(f"{path} is out of date; run `quorum data schema --out {out}`" for path in (*outdated, *surplus)))
+        say(f"{out}: {len(expected)} files are up to date")
+        return
+    try:
+        schemas.mkdir(parents=True, exist_ok=True)
+        for path in outdated:
+            path.write_text(expected[path], encoding="utf-8")
+        for path in surplus:
+            path.unlink()
+    except OSError as error:
+        raise ArchiveError(f"{out} cannot be written: {error.strerror}") from None
+    say(f"{out}: {len(outdated)} of {len(expected)} files written, {len(surplus)} removed")
+
+
+def _validate(file: Path) -> None:
+    from quorum.schemas.checks import check as check_event
+    from quorum.schemas.codec import decode
+    from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
+
+    counts: Counter[type] = Counter()
+    refused = 0
+    now = time_ns()
+    try:
+        with gzip.open(file, "rb") if file.suffix == ".gz" else file.open("rb") as lines:
+            for number, line in enumerate(_lines(lines), 1):
+                try:
+                    event = decode(line)
+                    check_event(event, now)
+                except RefusedError as error:
+                    refused += 1
+                    if refused <= SHOWN_REFUSALS:
+                        sys.stderr.write(f"{file}:{number}: {error}\n")
+                else:
+                    counts[type(event)] += 1
+    except (OSError, EOFError, zlib.error) as error:
+        raise ArchiveError(f"{file} cannot be read: {error}") from None
+    if refused > SHOWN_REFUSALS:
+        sys.stderr.write(f"{file}: {refused - SHOWN_REFUSALS:,} more refusals\n")
+    say(*(f"{counts[kind]:>12,}  {kind.__name__} (topic {TOPIC_OF[kind]})" for kind in EVENT_TYPES if counts[kind]))
+    say(f"{file}: {counts.total():,} events are valid, {refused:,} are refused")
+    if refused:
+        fail()
+
+
+def _lines(stream: gzip.GzipFile | BufferedReader) -> Iterator[bytes]:
+    """Yield lines without line endings. Oversized lines are cut just above the limit, so that `decode` refuses them."""
+    from quorum.schemas.codec import MAX_RECORD_BYTES
+
+    while line := stream.readline(MAX_RECORD_BYTES + 2):
+        rest = line
+        while rest and not rest.endswith(b"\n"):
+            rest = stream.readline(MAX_RECORD_BYTES)
+        yield line.removesuffix(b"\n").removesuffix(b"\r")
+
+
+@cache
+def _schemas() -> dict[str, str]:
+    """Return the JSON Schema of each event, by its name."""
+    from quorum.connectors.files.docstrings import event_docs
+    from quorum.schemas.jsonschema import schema_of
+    from quorum.schemas.topics import EVENT_TYPES
+
+    docs = event_docs()
+    return {kind.__name__: json_text(schema_of(kind, docs)) for kind in EVENT_TYPES}

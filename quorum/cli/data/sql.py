@@ -1,0 +1,56 @@
+"""`quorum data sql`: queries a lake or a run with SQL."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Annotated, Literal
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.printing import interruptible, print_columns
+from quorum.schemas.errors import QueryError
+
+
+def sql(
+    statement: Annotated[str, typer.Argument(help="One read-only statement; - reads it from standard input.")] = "",
+    lake: Annotated[str, typer.Option(help="Folder or s3://BUCKET/PREFIX of a lake.", metavar="WHERE")] = "",
+    run: Annotated[Path | None, typer.Option(help="Folder of a run.", metavar="RUN")] = None,
+    query: Annotated[str, typer.Option(help="Run a built-in query by name; `list` shows them.")] = "",
+    form: Annotated[
+        Literal["table", "csv", "json", "parquet"], typer.Option("--format", help="json: one object per line.")
+    ] = "table",
+    out: Annotated[Path | None, typer.Option(help="Output file. Default: standard output.")] = None,
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of rows in a table.")] = 200,
+) -> None:
+    """Query a lake or a run with read-only SQL (DuckDB).
+
+    Every topic and every event type is a view. `show tables` lists the views, `describe order_filled` the columns of
+    one. Times are in ns; utc(observed_at) makes a timestamp. On a lake, filter by year, month, day and hour, or by
+    observed_at, to read only those hours.
+
+    Example: quorum data sql "select key, count(*) from trade_ticked group by key" --lake s3://bucket/lake
+
+    Example: quorum data sql --query slippage --run runs/btc
+    """
+    from quorum.archive.sql.builtin import QUERIES
+
+    if query == "list":
+        print_columns((name, each.about) for name, each in QUERIES.items())
+        return
+    if bool(statement) == bool(query):
+        raise QueryError('enter either a statement or --query NAME, as in `quorum data sql "select ..."`')
+    if query:
+        statement = QUERIES[one_of(QUERIES, query, "built-in query")].sql
+    if bool(lake) == bool(run):
+        raise QueryError("choose what to query: set either --lake or --run")
+    if form == "parquet" and out is None:
+        raise QueryError("Parquet needs an output file; add --out FILE")
+    from quorum.cli.data.rows import write
+    from quorum.archive.sql.database import lake_database, run_database
+    from quorum.connectors.store.opening import open_store
+
+    text = sys.stdin.read() if statement == "-" else statement
+    with interruptible(), run_database(run) if run else lake_database(open_store(lake), text) as database:
+        write(database.run(text), form, out, limit)

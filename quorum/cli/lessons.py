@@ -1,0 +1,129 @@
+"""Reads closed trades and lessons from a run, a new backtest or a live book, and prints them."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.agents.memory.lessons import cases
+from quorum.agents.memory.search import Case, search
+from quorum.agents.memory.status import Lesson, LessonEvent, lessons_in
+from quorum.cli.backtest.running import completed
+from quorum.cli.cluster import log_of, running_desk
+from quorum.cli.printing import print_table, say, tell
+from quorum.display.formats import day
+from quorum.replay.settings import Settings
+from quorum.reports.explain.describe import describe
+from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, read_cases, read_lessons, summary_of, win_rates
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.lessons import name_of
+from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.schemas.events.lessons import LessonProposed
+from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import open_run
+from quorum.storage.span import parse_span
+
+
+class History(NamedTuple):
+    """A book's closed trades and its lessons, oldest first."""
+
+    book: Book
+    cases: list[Case]
+    lessons: list[Lesson]
+
+
+def of_run(folder: Path) -> History:
+    """Read a run. Raises ArchiveError if it is none, or did not record its trades."""
+    run = open_run(folder)
+    book, cases = run.book(), read_cases(run)
+    if not cases and not book.lessons.learn:
+        raise ArchiveError(
+            f"{folder}: recorded no trade's conditions; replay with `lessons.learn: true`, or run"
+            " `quorum control learn` on the BOOK.yaml"
+        )
+    return History(book, cases, read_lessons(run))
+
+
+def of_backtest(
+    path: Path, overrides: list[str] | None, archive: str | None, start: str | None, end: str | None
+) -> History:
+    """Backtest a book that records its trades but learns nothing on the way, and print the run's caveats."""
+    book, span = load_book(path, overrides, archive), parse_span(start, end)
+    book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
+    with TemporaryDirectory() as folder:
+        settings = Settings.of(book, path, archive, span, None, out=Path(folder) / "run", report=False, log="decisions")
+        tell(*completed(book, settings).caveats)
+        return of_run(settings.out)
+
+
+def of_live(name: str) -> History:
+    """Return a live book's latest trades and open lessons. Raises QuorumError if it does not run or keeps no trades."""
+    desk = running_desk(name)
+    if desk is None or not desk.book.keeps_trades:
+        raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
+    return History(desk.book, cases(desk.memory), list(desk.memory.state.lessons.lessons.values()))
+
+
+def print_history(history: History, *, with_rates: bool) -> None:
+    """Print the lessons with their evidence, and before them the win rates if requested."""
+    if with_rates:
+        _print_rates(history)
+    for conditions in history.book.lessons.avoid:
+        _print(f"{name_of(conditions)}: in force (lessons.avoid)")
+    for lesson in history.lessons:
+        _print(*summary_of(lesson))
+    if not history.lessons:
+        _print("The book has no learned lessons.")
+
+
+def print_review(book: str, seq: int) -> None:
+    """Print the result of the review that a live book's journal entry `seq` asked for."""
+    from quorum.streams.ops.commands import emitted_at
+
+    steps = list(emitted_at(log_of(book), TOPIC_OF[LessonProposed], book, seq))
+    for step in steps:
+        if not isinstance(step, LessonEvent):
+            _print(describe(step))
+    for lesson in lessons_in(step for step in steps if isinstance(step, LessonEvent)):
+        approve = f"To approve: quorum control approve {lesson.proposal.book} {lesson.proposal.id[:8]}"
+        _print(*summary_of(lesson), *([approve] if lesson.status == "waiting" else []))
+
+
+def print_search(history: History) -> None:
+    """Search a run's latest trades as its book would. Print each candidate, and those that pass as settings."""
+    settings = history.book.lessons
+    cases = history.cases[-settings.window_trades :]
+    _print_rates(history)
+    if len(cases) < settings.fewest_trades:
+        _print(f"Too few trades to learn from: {len(cases):,} of {settings.fewest_trades:,}. Backtest a longer period.")
+        return
+    tried, findings = search(cases, settings, settings.avoid)
+    _print(f"Searched the last {len(cases):,} trades under {tried:,} conditions and pairs; {len(findings)} stood out.")
+    for conditions, samples, p_value, objection in findings:
+        verdict = f"not proposed, because {objection}" if objection else "proposed"
+        _print(f"{name_of(conditions)}: {verdict}", *evidence(samples, p_value))
+    passed = [finding.conditions for finding in findings if not finding.objection]
+    if not passed:
+        _print("No lesson is proposed.")
+        return
+    _print("\nTo apply, put this list in the book. A backtest on the trades that taught it looks too good.\n")
+    avoid = f"avoid:  # judge these with --from {day(cases[-1].closed_at + NS_PER_DAY)}"
+    _print("lessons:", avoid, *(f"  - {json.dumps(conditions)}" for conditions in (*settings.avoid, *passed)))
+
+
+def _print_rates(history: History) -> None:
+    if not history.cases:
+        _print("No trade has closed.")
+        return
+    print_table(HEADINGS, (row.cells for row in win_rates(history.book, history.cases)))
+    say(CHANCE, "")
+
+
+def _print(title: str, *details: str) -> None:
+    say("\n  ".join((title, *details)))

@@ -1,0 +1,273 @@
+"""`quorum books`: starts, changes, shows, exports, renames and retires running books."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Container, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.cluster import command_of, is_kafka_chosen, log_of, money, running_book, running_desk, send
+from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
+from quorum.cli.printing import confirm, say, tell
+from quorum.display.output import data_output
+from quorum.schemas.errors import BookError, QuorumError
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+    from quorum.schemas.book.code import Code
+    from quorum.schemas.events.control import Command
+    from quorum.streams.eventlog import EventLog
+    from quorum.streams.journal.registry import Registry
+    from quorum.streams.ops.changes import Start
+
+FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to apply.")
+commands = typer.Typer(
+    help="Start, change, export or retire running books. `quorum status` lists them.", rich_markup_mode=None
+)
+
+
+@commands.command("apply")
+def apply(
+    ctx: typer.Context,
+    files: Annotated[list[Path], FILES],
+    overrides: Overrides = None,
+    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
+    edits: Annotated[bool, typer.Option("--edits", help="Apply only the files' edits, as a restart does.")] = False,
+    reason: Reason = "",
+    operator: Operator = "",
+    yes: Yes = False,
+    wait_s: Wait = 10.0,
+) -> None:
+    """Start books, or change running ones without a restart.
+
+    Shows the changes to settings, positions and orders, and asks first. Workers on this machine may then run the
+    Python files that the books name. A change to risk, breakers, rag or accounts needs --reason. Exits with 2 if
+    the books cannot be applied, also with --dry-run.
+
+    Example: quorum books apply btc.yaml --reason "smaller positions"
+    """
+    from quorum.storage.book.files import load_book, trust_books
+    from quorum.streams.hosting.recovery import lost_books, starts_of
+    from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
+    from quorum.streams.ops.changes import change_request
+    from quorum.streams.ops.effects import changed_limits
+
+    if dry_run:
+        refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
+    books = [load_book(file, overrides) for file in files]
+    event_log, *others = {each.where: each for each in (log_of(book.name) for book in books)}.values()
+    if others:
+        raise QuorumError(f"the books run in {event_log.where} and in {others[0].where}; apply them separately")
+    registry = loaded_registry(event_log)
+    if not edits and (lost := lost_books(event_log, registry, books)):
+        raise BookError(f"{lost[0]} cannot be changed yet: {LOST_SETTINGS}")
+    starts = starts_of(event_log, registry, books) if edits else []
+    changed = edits_of(event_log, registry, starts) if edits else changes_of(event_log, registry, books)
+    if dry_run:
+        return
+    if not reason.strip() and (limit := next(changed_limits(registry, changed), "")):
+        raise QuorumError(f"{limit} would change; say why with --reason")
+    confirm_changes(changed, yes=yes)
+    trust_books(books)
+    if edits:
+        _send_all([event for start in starts for event in start.requests(operator, reason)], wait_s)
+    else:
+        _send_all([change_request(book, operator, reason) for book in changed], wait_s)
+
+
+def _send_all(requests: Sequence[Command], wait_s: float) -> None:
+    """Send requests in turn. One that is slow only sets the exit code; after any other failure, name those left."""
+    code, left = 0, list(requests)
+    try:
+        while left:
+            try:
+                send(left.pop(0), wait_s)
+            except typer.Exit as slow:
+                code = max(code, slow.exit_code)
+    finally:
+        if left:
+            tell(f"nothing was sent for {', '.join(each.key for each in left)}; apply them again")
+    if code:
+        raise typer.Exit(code)
+
+
+@commands.command("show")
+def show(
+    book: BookName,
+    code: Annotated[Path | None, typer.Option(metavar="DIR", help="Write its Python files there instead.")] = None,
+) -> None:
+    """Print a running book as YAML, defaults included.
+
+    --code writes every version of the Python files that the book has run, each into a folder named after its digest,
+    and prints their paths, oldest first. They come from the log: read them before you trust or run them.
+
+    Example: quorum books show btc >btc.yaml && quorum books show btc --code .
+    """
+    if code is not None:
+        _write_code(book, code)
+        return
+
+    import msgspec
+    import yaml
+
+    from quorum.schemas.book.code import with_code_as
+    from quorum.strategies.library import library
+
+    names = {file: name for name, file in library().items()}
+    running = msgspec.to_builtins(running_book(book))
+    settings = with_code_as(running, lambda file: names.get(file) or _path_of(file))
+    data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
+    with suppress(BookError):  # the settings of a book whose code is not trusted must still be shown
+        desk = running_desk(book)
+        for name, value in desk.view.risk.changes.items() if desk else ():
+            data_output().write(f"# risk.{name} is {value:g} now, by `quorum control limits`\n")
+
+
+def _write_code(book: str, out: Path) -> None:
+    from quorum.streams.ops.changes import code_run_by
+
+    files = code_run_by(log_of(book), book)
+    if not files:
+        raise QuorumError(f"no book {book!r} has run a Python file; `quorum status` shows the running books")
+    for code in files:
+        path, source = out / _path_of(code), code.source.encode()
+        if path.exists() and path.read_bytes() != source:
+            raise QuorumError(f"{path}: exists with another text; choose another folder with --code")
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(source)
+        say(path)
+
+
+def _path_of(code: Code) -> str:
+    """Return a relative path for a file from a topic, whose name may be hostile."""
+    stem = re.sub(r"[^\w.-]", "_", code.file.removesuffix(".py"))
+    return f"{code.sha256[:8]}/{stem}.py"
+
+
+@commands.command("export")
+def export(
+    book: BookName,
+    out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
+) -> None:
+    """Write a live book's log to a folder, for `quorum audit`.
+
+    Example: quorum books export btc --out runs/live && quorum audit runs/live
+    """
+    from quorum.storage.rundir import new_run
+    from quorum.streams.journal.registry import loaded_registry
+    from quorum.streams.ops.export import export as write
+
+    event_log = log_of(book)
+    loaded_registry(event_log)  # fails before the folder is replaced if the log cannot be read
+    with new_run(out) as folder:
+        done = write(event_log, book, folder)
+    say(
+        f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
+        f" ({done.duplicates:,} duplicates ignored), log_sha256 {done.log_sha256}"
+    )
+
+
+@commands.command("retire")
+def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
+    """Retire a book without positions or orders. Its log stays; its name can't be reused.
+
+    Example: quorum books retire btc --reason "replaced by btc-2"
+    """
+    from quorum.agents.common.changes import retirement_refusal
+    from quorum.agents.running import outstanding_in
+
+    desk = running_desk(book)
+    if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
+        raise QuorumError(f"{book} cannot be retired: {refusal}")
+    send(command_of("retire", book, operator, reason=reason), wait_s)
+
+
+@commands.command("rename")
+def rename(
+    book: BookName,
+    name: Annotated[str, typer.Argument(metavar="NAME", help="New name.", callback=book_name)],
+    operator: Operator = "",
+    wait_s: Wait = 10.0,
+) -> None:
+    """Continue a book under a new name.
+
+    Retires the book, which must have no positions or orders, and starts a new one with its settings and cash.
+
+    Example: quorum books rename btc btc-2
+    """
+    import msgspec
+
+    from quorum.schemas.book.parse import parse_book
+    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.journal.registry import loaded_registry
+    from quorum.streams.ops.changes import change_request
+
+    event_log = log_of(book)
+    if isinstance(event_log, EmbeddedLog):
+        raise QuorumError(
+            f"{book} runs by `quorum paper`; retire it, and start its file with another `name` and `cash`"
+        )
+    registry = loaded_registry(event_log)
+    settings = registry.book(book)
+    if name in {each.name for each in registry.books} | registry.retired:
+        raise QuorumError(f"the name {name} is taken; choose another")
+    desk = running_desk(book)
+    cash = settings.cash if desk is None else desk.view.cash()
+    try:
+        renamed = parse_book(msgspec.to_builtins(settings) | {"name": name, "cash": f"{cash:f}"})
+    except BookError as error:
+        raise QuorumError(f"{name}: {error}") from None
+    retire(book, f"renamed to {name}", operator, wait_s)
+    send(change_request(renamed, operator, f"renamed from {book}"), wait_s)
+
+
+def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], lost: Container[str] = ()) -> list[Book]:
+    """Print what applying the books would change, and return those that are new or changed.
+
+    `lost` names those that were recovered. Sends nothing. Raises BookError if one of them cannot be applied.
+    """
+    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.hosting.admission import check_admissible
+    from quorum.streams.ops.effects import effects
+
+    check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())
+    running = {book.name: book for book in registry.books}
+    changed = []
+    for book in books:
+        before, is_embedded = running.get(book.name), isinstance(event_log, EmbeddedLog)
+        files = f" with {', '.join(map(str, book.code))}" if book.code else ""
+        lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
+        if book.name in lost:
+            lines = ["  `books` has lost its settings; it continues as its journal has them, whatever the file says"]
+        say(f"{book.name}:", *(lines or ["  no changes"]))
+        for venue, account in book.accounts.items():
+            executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
+            held = money(is_testnet=account.testnet)
+            say(f"  {held} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
+        if lines:
+            changed.append(book)
+    sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends
+    return changed
+
+
+def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -> list[Book]:
+    """Do what `changes_of` does, and print where the books will still differ from their files."""
+    from quorum.agents.common.changes import differences
+
+    lost = {start.book.name for start in starts if start.is_recovered}
+    changed = changes_of(event_log, registry, [start.book for start in starts], lost)
+    for book, file, *_ in starts:
+        if kept := ", ".join(path for path, _, _ in differences(file, book)):
+            say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")
+    sys.stdout.flush()
+    return changed
+
+
+def confirm_changes(books: Sequence[Book], *, yes: bool) -> None:
+    """Ask whether to apply the changes shown, if there are any; exit if not."""
+    confirm("Apply?", "applying these changes", yes=yes or not books)

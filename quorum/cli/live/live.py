@@ -1,0 +1,165 @@
+"""`quorum live`: runs books on Kafka, with all roles in one worker. `quorum ops worker` runs a single role."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from functools import partial
+from getpass import getuser
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from quorum.cli.options import Overrides, Yes, refuse_options
+from quorum.cli.printing import say, tell
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+    from quorum.streams.hosting.service import Service
+    from quorum.streams.moving import Move
+    from quorum.streams.ops import changes
+
+Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
+Executor = Annotated[
+    Literal["paper", "none"],
+    typer.Option(help="What fills orders. paper: the simulated exchange; none: your own program."),
+]
+Name = Annotated[str, typer.Option("--worker", help="Unique worker name; keeps its partitions over a restart.")]
+Port = Annotated[int, typer.Option(min=0, max=65535, help="Port for /metrics, /healthz and /readyz; 0: off.")]
+Host = Annotated[str, typer.Option(help="Address to serve them on.")]
+Start = Annotated[
+    Literal["earliest", "latest"],
+    typer.Option("--from", help="Where a new book, or a role without books, starts reading."),
+]
+Processes = Annotated[
+    int | None, typer.Option(min=1, help="Maximum number of processes; default: by the usable cores and the books.")
+]
+
+History = Annotated[
+    str,
+    typer.Option("--warm-up", help="Archive or lake whose newest bars warm up the indicators.", metavar="ARCHIVE"),
+]
+Lake = Annotated[str, typer.Option(help="Archive to this folder or s3://BUCKET/PREFIX.", metavar="WHERE")]
+Every = Annotated[float, typer.Option("--every", min=0.1, help="Maximum seconds between archived segments.")]
+Alerts = Annotated[Path | None, typer.Option(help="Deliver alerts by these routes.", metavar="ROUTES.yaml")]
+Feeds = Annotated[
+    str, typer.Option(help="Run the feeds that the books imply, and those of a file.", metavar="implied|FEEDS.yaml")
+]
+
+
+def live(
+    ctx: typer.Context,
+    books: Books,
+    overrides: Overrides = None,
+    name: Name = "",
+    port: Port = 0,
+    host: Host = "127.0.0.1",
+    start: Start = "latest",
+    warm_up: History = "",
+    lake: Lake = "",
+    every_s: Every = 60.0,
+    executor: Executor = "paper",
+    yes: Yes = False,
+    shadow: Annotated[bool, typer.Option("--shadow", help="Run paper copies, named NAME-shadow, instead.")] = False,
+    alerts: Alerts = None,
+    feeds: Feeds = "",
+    serve: Annotated[bool, typer.Option("--serve", help="Serve the web UI on this machine.")] = False,
+    move: Annotated[bool, typer.Option("--move", help="Take the book over from `quorum paper`.")] = False,
+    processes: Processes = None,
+) -> None:
+    """Trade live on Kafka, with all roles in one worker.
+
+    Runs until Ctrl-C. New books start. A running book, recognized by its name, takes only the edits of its file since
+    the last start: the command shows their effects, and asks. Other running books continue; see `quorum books`.
+
+    Connects to QUORUM_KAFKA_BOOTSTRAP (default 127.0.0.1:9092) and creates missing topics. After a stop or a crash, the
+    next process resumes where this one ended. --lake also archives all topics. --move ends the `quorum paper` of a
+    book, and continues it here with its history and positions; after a crash, repeat the command.
+
+    For TLS and passwords, set QUORUM_KAFKA_SECURITY, QUORUM_KAFKA_CA_FILE, QUORUM_KAFKA_CERTIFICATE_FILE,
+    QUORUM_KAFKA_KEY_FILE, QUORUM_KAFKA_SASL_MECHANISM, QUORUM_KAFKA_USERNAME and QUORUM_KAFKA_PASSWORD or
+    QUORUM_KAFKA_PASSWORD_SECRET. QUORUM_KAFKA_NAMESPACE prefixes all topics. See docs/security.md.
+
+    Example: quorum live examples/btc.yaml --port 9100
+
+    Example: quorum live btc.yaml --warm-up s3://bucket/lake
+
+    Example: quorum live btc.yaml --move --feeds implied --serve
+    """
+    from quorum.cli.live.parts import add_feeds, add_page
+    from quorum.streams.hosting.process import keys_of
+    from quorum.streams.hosting.service import Service
+    from quorum.streams.live import ROLES
+    from quorum.streams.supervision import tune_interpreter
+
+    if not lake:
+        refuse_options(ctx, "a session without --lake", "every_s")
+    if move:
+        refuse_options(ctx, "--move", "shadow", "start")
+    tune_interpreter()
+    read = _read(books, overrides, as_shadows=shadow)
+    service = Service(name, "live", port, host, keys_of(read))
+    if alerts:
+        service.add_alerts(alerts)
+    if lake:
+        service.add_archiver(lake, every_s)
+    moving = service.move_of(read) if move else None
+    unfinished = moving if moving and not moving.is_done else None
+    starts = service.starts(read, unfinished, lake)
+    running = [each.book for each in starts]
+    if warm_up:
+        service.add_warm_up(warm_up, running)
+    if feeds:
+        add_feeds(service, running, None if feeds == "implied" else Path(feeds), "", moving.source if moving else None)
+    begin = partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
+    steps = [begin, add_page(service, None)] if serve else [begin]
+    service.acts_as.append("operator")
+    roles = [role for role in ROLES if role != "executor" or executor == "paper"]
+    service.run(roles, start, *steps, processes=processes, books=running)
+
+
+def _read(files: Sequence[Path], overrides: list[str] | None, *, as_shadows: bool) -> list[Book]:
+    from quorum.storage.book.files import load_book
+
+    books = [load_book(path, overrides) for path in files]
+    if as_shadows:
+        from quorum.testkit.shadow import shadow_of
+
+        return [shadow_of(book) for book in books]
+    return books
+
+
+def _move(service: Service, move: Move, start: changes.Start) -> None:
+    """Copy the book, and leave the rest of its move to a part that runs with the roles."""
+    from quorum.display.console import counted_progress
+    from quorum.storage.book.files import trust_books
+
+    trust_books([start.file])
+    with counted_progress("Copying the log") as progress:
+        move.prepare(progress)
+    service.parts["move"] = lambda: move
+    say(f"{move.source.where} is sealed and copied; {move.source.book} continues on {service.event_log.where}")
+    for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
+        tell(f"only resting orders protect its positions until `quorum ops worker executor BOOK.yaml --venue {venue}`")
+    if "feeds" not in service.parts:
+        tell("no feed runs in this process; unless another publishes the prices, add --feeds implied")
+    sys.stdout.flush()
+
+
+def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> None:
+    """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
+    from quorum.cli.live.books import confirm_changes, edits_of
+    from quorum.storage.book.files import trust_books
+    from quorum.streams.ops.operators import signed
+
+    event_log, registry = service.event_log, service.registry
+    running = {book.name for book in registry.books}
+    changed = edits_of(event_log, registry, starts)
+    confirm_changes([book for book in changed if book.name in running], yes=yes)
+    trust_books([each.file for each in starts])
+    if requests := [signed(request, event_log) for each in starts for request in each.requests(getuser())]:
+        event_log.publisher().publish(requests)
+    others = sorted(running - {each.book.name for each in starts})
+    if others:
+        say(f"also running: {', '.join(others)}; to retire one, run `quorum books retire NAME`")

@@ -1,0 +1,55 @@
+"""`quorum status`: shows the state, equity, positions and lag of every book."""
+
+from __future__ import annotations
+
+import time
+from contextlib import ExitStack, suppress
+from typing import Annotated
+
+import typer
+
+from quorum.cli.cluster import watched_logs
+from quorum.cli.printing import print_json
+from quorum.schemas.errors import KafkaError
+
+
+def status(
+    once: Annotated[bool, typer.Option("--once", help="Print the table once and exit.")] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON document and exit.")] = False,
+    every: Annotated[float, typer.Option(min=0.2, help="Seconds between updates.")] = 2.0,
+    retired: Annotated[bool, typer.Option("--retired", help="Include retired books.")] = False,
+) -> None:
+    """Show state, equity, positions and alerts of all books.
+
+    States: running, halted (by a breaker), paused, killed, retired, stopped (an agent failed), no worker (nothing
+    runs it), behind (the desk lags or is not running), no venue (an executor, real or paper, is missing or cut off).
+    Age is the time since the last journal entry that the desk processed. Today's PnL starts at midnight UTC.
+
+    Reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, and otherwise the books of `quorum paper`
+    and of a local broker. Changes nothing. Updates until Ctrl-C on a terminal; otherwise prints once.
+
+    Example: quorum status --json
+    """
+    from rich.live import Live
+
+    from quorum.cli.live.status_table import table_of
+    from quorum.display.console import Console
+    from quorum.streams.ops.status import document, joined
+
+    console = Console()
+    with ExitStack() as stack:
+        watchers = [each.watcher() for each in watched_logs()]
+        missing = "".join(watcher.skip_missing_topics() for watcher in watchers)
+        watchers = list(map(stack.enter_context, watchers))
+        if as_json:
+            print_json(document(joined(watchers), time.time_ns(), retired=retired))
+        elif once or missing or not console.is_terminal:
+            console.print(table_of(joined(watchers), time.time_ns(), retired=retired))
+        else:
+            with suppress(KeyboardInterrupt), Live(console=console, auto_refresh=False, screen=True) as live:
+                while True:
+                    live.update(table_of(joined(watchers), time.time_ns(), retired=retired), refresh=True)
+                    for watcher in watchers:
+                        watcher.follow(every / len(watchers))
+    if missing:
+        raise KafkaError(f"this status is incomplete: {missing}")

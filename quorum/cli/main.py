@@ -1,0 +1,175 @@
+"""The `quorum` command: prints errors as one sentence and sets the exit code."""
+
+from __future__ import annotations
+
+import atexit
+import errno
+import faulthandler
+import os
+import sys
+from typing import Annotated, NoReturn
+
+import typer
+from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
+
+from quorum.cli.commands import Root
+from quorum.cli.guesses import OPTION_GUESSES
+from quorum.runtime.garbage_collection import freeze
+from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
+from quorum.display.output import guard_output
+from quorum.schemas.errors import KafkaError, QuorumError
+
+HELP = """Backtest and trade a strategy on which language models vote. Start with `quorum demo`.
+
+\b
+Then, on your own data:
+  quorum import bars btc.csv --instrument BTC/USD@kraken --into archive
+  quorum new btc.yaml --archive archive
+  quorum replay btc.yaml
+"""
+
+app = typer.Typer(
+    name="quorum",
+    cls=Root,
+    help=HELP,
+    epilog="Add --help to a command for its options and examples.",
+    no_args_is_help=True,
+    pretty_exceptions_enable=False,
+    rich_markup_mode=None,
+    context_settings={"help_option_names": ["--help", "-h"], "max_content_width": 120},
+)
+
+
+def _print_version(is_requested: bool) -> None:
+    if is_requested:
+        from quorum.replay.software import this_software
+
+        typer.echo(this_software())
+        raise typer.Exit
+
+
+@app.callback()
+def _options(
+    _version: Annotated[
+        bool, typer.Option("--version", callback=_print_version, is_eager=True, help="Show the release and exit.")
+    ] = False,
+) -> None:
+    pass
+
+
+EXTRAS = {
+    "aiohttp": "live",
+    "aiokafka": "live",
+    "alpaca": "stocks",
+    "anthropic": "models",
+    "genai_prices": "models",
+    "boto3": "lake",
+    "botocore": "lake",
+    "ccxt": "feeds",
+    "confluent_kafka": "live",
+    "duckdb": "lake",
+    "fastapi": "web",
+    "faust": "live",
+    "feedparser": "feeds",
+    "gguf": "train",
+    "gymnasium": "gym",
+    "httpx2": "mcp",
+    "huggingface_hub": "train",
+    "ib_async": "ib",
+    "lightgbm": "boost",
+    "mcp": "mcp",
+    "mode": "live",
+    "openai": "models",
+    "optuna": "search",
+    "peft": "train",
+    "prometheus_client": "live",
+    "psycopg": "postgres",
+    "pydantic": "web",
+    "ray": "ray",
+    "starlette": "web",
+    "tenacity": "lake",
+    "torch": "train",
+    "transformers": "train",
+    "uvicorn": "web",
+    "watchfiles": "feeds",
+    "websockets": "web",
+    "yfinance": "stocks",
+}
+"""Module to the extra that installs it."""
+_UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
+_STDERR = 2
+
+
+def run() -> None:
+    """Run the command line; a user's mistake prints one sentence, not a traceback."""
+    faulthandler.enable(_STDERR)  # a crash in native code would otherwise leave no trace
+    guard_output()
+    atexit.register(freeze)
+    watch_threads()
+    try:
+        _dispatch()
+    except SystemExit as ending:
+        if CRASHES and not ending.code:
+            _exit_with_error(f"{', '.join(sorted(CRASHES))} crashed or was killed earlier; see the log", CRASHED)
+        raise
+    except QuorumError as error:
+        _exit_with_error("; ".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)
+    except ModuleNotFoundError as error:
+        module = (error.name or "").partition(".")[0]
+        extra = EXTRAS.get(module)
+        if extra is None:
+            raise
+        from quorum.connectors.extras import not_installed
+
+        _exit_with_error(not_installed(module, extra), QuorumError.exit_code)
+    except OSError as error:
+        if error.filename is None and error.errno not in _UNWRITABLE:
+            raise
+        _exit_with_error(f"{error.filename or 'output'}: {error.strerror}", QuorumError.exit_code)
+    except Exception as error:
+        reason = refused_by_kafka(error)
+        if not reason:
+            raise
+        _exit_with_error(f"Kafka: {reason}; see the QUORUM_KAFKA_* settings", KafkaError.exit_code)
+
+
+def _dispatch() -> NoReturn:
+    """Run the command that the arguments name, and exit with its code."""
+    try:
+        sys.exit(app(prog_name="quorum", standalone_mode=False) or 0)
+    except NoArgsIsHelpError as error:
+        error.show()
+        sys.exit(error.exit_code)
+    except UsageError as error:
+        _exit_with_error(_usage_sentence(error), error.exit_code)
+    except typer.Abort:
+        _exit_with_error("no answer was given, so nothing was done", 1)
+
+
+def _usage_sentence(error: UsageError) -> str:
+    """Return the parser's complaint as one sentence that says what to do."""
+    command = error.ctx.command_path if error.ctx else "quorum"
+    if isinstance(error, NoSuchOption):
+        known = [name for each in error.ctx.command.params for name in each.opts] if error.ctx else []
+        meant = [guess] if (guess := OPTION_GUESSES.get(error.option_name)) in known else error.possibilities
+        advice = f"did you mean {meant[0]}?" if meant else f"see `{command} --help`"
+        return f"`{command}` has no option {error.option_name}; {advice}"
+    message = " ".join(error.format_message().split()).rstrip(".")
+    message = message.replace(". Choose from:", ", one of").replace("Value error, ", "")
+    return f"{message[:1].lower()}{message[1:]}" + (f"; see `{command} --help`" if error.ctx else "")
+
+
+def _exit_with_error(sentence: str, exit_code: int) -> NoReturn:
+    """Print the sentence on one line of standard error, then exit."""
+    try:
+        sys.stdout.flush()
+    except OSError:  # the disk is full; the interpreter would flush again at exit, and complain
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
+    sys.stderr.write(f"quorum: {' '.join(sentence.splitlines())}\n")
+    sys.exit(exit_code)
+
+
+def refused_by_kafka(error: Exception) -> str:
+    """Return the message of a Kafka client's error, or "" for any other error, without importing the client."""
+    client = sys.modules.get("confluent_kafka")
+    return error.args[0].str() if client is not None and isinstance(error, client.KafkaException) else ""

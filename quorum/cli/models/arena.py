@@ -1,0 +1,120 @@
+"""`quorum arena`: compares models, prompts and agents on the same data."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.asking import print_estimate
+from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, pairs
+from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_json, print_table, say, tell
+from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_time
+
+if TYPE_CHECKING:
+    from quorum.reports.pages.arena import Leaderboard
+    from quorum.research.recall.measure import ClosedBook, Edges
+    from quorum.schemas.book.book import Book
+
+
+def arena(
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book with the market, limits and voters.")],
+    model: Annotated[list[str] | None, typer.Option(help=f"Enter another voter; repeatable. {MODEL_FORMS}")] = None,
+    prompt: Annotated[
+        list[str] | None, typer.Option(help="Also enter each model with this prompt; repeatable.")
+    ] = None,
+    samples: Annotated[int, typer.Option(min=1, max=100, help="How often each question is asked.")] = 3,
+    protocol: Annotated[str, typer.Option(help="Use a benchmark's dates and rules: stockbench.")] = "",
+    cutoff: Annotated[
+        list[str] | None, typer.Option(help="MODEL=DATE, the end of its training: test its memory.")
+    ] = None,
+    questions: Annotated[int, typer.Option(min=30, max=5000, help="Questions on each side of a cut-off.")] = 200,
+    budget_usd: Annotated[str, typer.Option(help="Cap on all model calls of this arena and its resumes.")] = "",
+    estimate: Annotated[bool, typer.Option("--estimate", help="Print the cost; make no calls.")] = False,
+    overrides: Overrides = None,
+    archive: Archive = None,
+    start: Start = None,
+    end: End = None,
+    out: Annotated[Path | None, typer.Option(help="Folder for the results. Default: runs/BOOK-arena.")] = None,
+    cassette: Annotated[Path | None, typer.Option(help="Folder of recorded answers. Default: one in --out.")] = None,
+    workers: Annotated[int | None, typer.Option(min=1, help="Processes that replay. Default: one per core.")] = None,
+    as_json: AsJson = False,
+) -> None:
+    """Compare models, prompts and agents, and write a leaderboard.
+
+    Each voter trades the book alone, beside their consensus, a coin, and buy and hold. The price comes first, and
+    nothing is spent without --budget-usd. Repeat the command to resume. Exits 1 if answers or results are missing.
+
+    Example: quorum arena examples/btc.yaml --model ollama:qwen3:8b --model openai:gpt-5-mini --estimate
+    """
+    from quorum.cli.backtest.matrix import pool_of
+    from quorum.reports.pages.arena import PAGE
+    from quorum.research.arena.contest import Contest
+    from quorum.research.arena.field import PROTOCOLS, Entries, field_of
+
+    cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
+    protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
+    field = field_of(book, Entries(model or (), prompt or (), samples, protocol, overrides or (), archive, start, end))
+    contest = Contest(field, _cutoffs(field.book, cutoff), questions)
+    for name in (test.model for test in contest.memory_tests if not test.after.cases):
+        tell(f"too little data follows the cut-off of {name!r}, so only its recall is tested")
+    folder = out or Path("runs") / f"{book.stem}-arena"
+    cassette = cassette or folder / "cassette"
+    costs = contest.estimate(cassette)
+    if not as_json and any(each.questions for each in costs):
+        print_estimate(field.book, costs)
+    likely = f"the unanswered questions will likely cost ${sum(each.likely_usd for each in costs):,.2f}"
+    if estimate:
+        print_json(costs) if as_json else say(likely)
+        return
+    if cap is None and any(each.worst_usd for each in costs):
+        raise BookError(f"{likely}; add --budget-usd with the most that you will spend")
+    with interruptible("all answers are kept, so repeat the command to resume"):
+        board = contest.run(folder, cassette, cap, lambda: pool_of(None, workers))
+    print_json(board) if as_json else _print(board, folder / PAGE)
+    if contest.missing or board.excluded:
+        fail(f"answers or results are missing for {', '.join(contest.missing | board.excluded)}")
+
+
+def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
+    from quorum.replay.cassette.find import asked_outside
+
+    dates = pairs("--cutoff", options, "MODEL=DATE").items()
+    return {
+        one_of(asked_outside(book), name, "hosted, local or Python model"): parse_time(at) or 0 for name, at in dates
+    }
+
+
+def _print(board: Leaderboard, page: Path) -> None:
+    from quorum.reports.pages.arena import HEADINGS, LEGEND
+
+    emphasize(board.conclusion)
+    say(f"{board.start} to {board.end}; days: {board.days:,}, samples: {board.samples}, trials: {board.trials:,}")
+    rows = [each.cells() for each in board.standings]
+    for part in (slice(1, 5), slice(5, None)):  # one table is too wide for a terminal
+        print_table(("", *HEADINGS[part]), ((row[0], *row[part]) for row in rows))
+    say(LEGEND)
+    for each in board.memory:
+        found = each.finding
+        emphasize("", each.sentence)
+        say(*each.cautions)
+        before, after = _column(found.before, found.closed_before), _column(found.after, found.closed_after)
+        edges = ((row, before.get(row, "too few"), after.get(row, "too few")) for row in before | after)
+        print_table(("edge, bps", f"before {found.cutoff.removesuffix(' 00:00 UTC')}", "after"), edges)
+        say("These intervals are 99 %, and 99.7 % for the wrong date and the closed book.")
+    print_caveats(board.caveats)
+    say(f"${board.spent_usd:,.4f} spent on models so far", page)
+
+
+def _column(edges: Edges | None, closed: ClosedBook | None) -> dict[str, str]:
+    rows = {"questions": f"{edges.questions:,}" if edges else "too few"}
+    if edges:
+        rows.update((arm, str(figure)) for arm, figure in edges.arms.items())
+        rows |= {"follows wrong date": str(edges.decoy), "always BUY": str(edges.always_buy)}
+    rows["closed book"] = str(closed.edge) if closed else "too few"
+    if closed:
+        rows["days claimed"] = f"{closed.claimed} of {closed.days}, {closed.right} right"
+    return rows

@@ -1,0 +1,154 @@
+"""`quorum models list` and `quorum models test`: a book's models with prices and caps, and whether they answer."""
+
+from __future__ import annotations
+
+import sys
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.asking import caps_of
+from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_candidates, print_version, print_versions
+from quorum.cli.options import AsJson, Overrides, refuse_options
+from quorum.cli.printing import confirm, fail, print_columns, say
+from quorum.display.output import dollars
+from quorum.schemas.errors import BookError, QuorumError
+
+if TYPE_CHECKING:
+    from quorum.connectors.voters import Voter
+    from quorum.schemas.book.book import Book, ModelSettings
+    from quorum.schemas.events.verdicts import VerdictRequested
+
+_FAILED = "failed: "
+
+
+def listed(
+    ctx: typer.Context,
+    which: Annotated[str, typer.Argument(metavar="[BOOK.yaml|VERSION]", help="Default: all registered versions.")] = "",
+    overrides: Overrides = None,
+    registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+    candidates: Annotated[
+        str, typer.Option(help="Show the candidates of a live book or a run.", metavar="BOOK|RUN")
+    ] = "",
+    as_json: AsJson = False,
+) -> None:
+    """List a book's models or candidates, or your registered versions.
+
+    A book's models come with their caps, parameters and prices in USD per million tokens. Versions are listed oldest
+    first, and their digests are checked. A version's name shows what it was made from, and how it measured.
+    Candidates come with their stage and record, and what keeps them from a promotion.
+
+    Example: quorum models list examples/btc.yaml
+
+    Example: quorum models list smol-3fa9c2d1
+
+    Example: quorum models list --candidates btc
+    """
+    from quorum.storage.book.files import inspect_book
+
+    if candidates:
+        if which:
+            raise QuorumError(f"--candidates already names the book; leave out {which}")
+        refuse_options(ctx, "--candidates", "overrides", "registry")
+        print_candidates(candidates, as_json=as_json)
+        return
+    refuse_options(ctx, "a list without --candidates", "as_json")
+    if Path(which).suffix in (".yaml", ".yml", ".json") or Path(which).is_file():
+        refuse_options(ctx, "a book", "registry")
+        _print_models(inspect_book(Path(which), overrides))
+        return
+    refuse_options(ctx, "registered versions", "overrides")
+    if which:
+        print_version(registry, which)
+    else:
+        print_versions(registry)
+
+
+def _print_models(book: Book) -> None:
+    from quorum.connectors.models.provider import parameters_in
+
+    if not book.models:
+        say(f"{book.name} has no models")
+        return
+    rows = [("model", "kind", "model id", "price in/out", "caps", "parameters")]
+    for name, model in book.models.items():
+        caps, digest = (
+            caps_of(book.budget.models.get(name)),
+            parameters_in(book, name)[:12] if model.is_outside else "-",
+        )
+        rows.append((name, model.kind, str(model.file or model.model_id or "-"), _price(model), caps or "-", digest))
+    print_columns(rows)
+    if together := caps_of(book.budget):
+        say(f"all models together: {together}")
+
+
+def _price(model: ModelSettings) -> str:
+    """Return a model's prices for prompt and reply, in USD per million tokens."""
+    from quorum.connectors.models.prices import price_of
+
+    if model.kind == "comprehend":
+        return "by the character"
+    if not model.is_hosted:
+        return f"that of {', '.join(model.uses)}" if model.uses else "free"
+    try:
+        price = price_of(model)
+    except BookError:
+        return "unknown"
+    return f"{dollars(price.prompt_usd_per_million)}/{dollars(price.reply_usd_per_million)}"
+
+
+def try_each(
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose models to test.")],
+    overrides: Overrides = None,
+    model: Annotated[str, typer.Option("--model", help="Test only this model, by its name in the book.")] = "",
+    yes: Annotated[bool, typer.Option("--yes", help="Don't ask before spending money.")] = False,
+    within_s: Annotated[
+        float, typer.Option("--within", min=1.0, max=600.0, help="Seconds to wait for each answer.")
+    ] = 30.0,
+) -> None:
+    """Send one tiny question to each of a book's models.
+
+    Shows each answer with its latency and cost. Prints the worst-case cost and asks before spending money. The book's
+    spending caps apply. Exits 1 if a model fails.
+
+    Example: quorum models test examples/btc.yaml --model words
+    """
+    from quorum.connectors.models.probe import question_of, voters_of, worst_of
+    from quorum.storage.book.files import admit_book, read_settings
+
+    read = admit_book(read_settings(book, overrides), book)
+    if not read.models:
+        raise QuorumError(f"book {read.name} has no models to test")
+    names = [one_of(sorted(read.models), model, "model")] if model else list(read.models)
+    question = question_of(read, within_s)
+    worst = worst_of(read, names, question)
+    voters = voters_of(read, names)
+    if worst:
+        sys.stderr.write(f"this costs at most {dollars(worst)}, and usually much less\n")
+        confirm("Make these calls?", "this test costs money and", yes=yes)
+    rows = [_test_model(name, voters[name], question, within_s) for name in names]
+    print_columns([("model", "result", "latency", "tokens in/out", "cost", "answered by"), *rows])
+    if any(row[1].startswith(_FAILED) for row in rows):
+        fail()
+
+
+def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: float) -> tuple[str, ...]:
+    from msgspec.structs import replace
+
+    from quorum.connectors.voters import Opinion
+
+    begun = time.monotonic()
+    try:
+        answer = voter.answer(replace(question, model=name, id=f"{question.id}/{name}"), within_s)
+    except QuorumError as error:
+        return name, f"{_FAILED}{error}", "", "", "", ""
+    elapsed, reply = f"{(time.monotonic() - begun) * 1000:,.0f} ms", answer.said
+    if isinstance(reply, Opinion):
+        result = f"answers ({reply.action}, confidence {reply.confidence:g})"
+    else:
+        result = f"{_FAILED}{reply.reason}{f': {reply.detail}' if reply.detail else ''}"
+    tokens = f"{answer.prompt_tokens:,}/{answer.reply_tokens:,}"
+    return name, result, elapsed, tokens, dollars(answer.cost_usd), answer.model_version or "-"

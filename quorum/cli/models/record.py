@@ -1,0 +1,71 @@
+"""`quorum models record`: asks models the questions of a replay and saves the answers, or estimates the cost."""
+
+from __future__ import annotations
+
+import threading
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from quorum.cli.asking import print_estimate
+from quorum.cli.options import Archive, End, Overrides, Start
+from quorum.cli.printing import fail, say, tell
+from quorum.runtime.garbage_collection import gc_paused
+from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_span
+
+
+def record(
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose models to ask.")],
+    cassette: Annotated[Path, typer.Option(help="Folder for the recorded calls and answers; created if missing.")],
+    overrides: Overrides = None,
+    archive: Archive = None,
+    start: Start = None,
+    end: End = None,
+    estimate: Annotated[
+        bool, typer.Option("--estimate", help="Print the number of unanswered questions and their cost; make no calls.")
+    ] = False,
+) -> None:
+    """Record the answers of a book's models, for free replays.
+
+    Asks all questions that a replay would ask, within the book's budget, and saves the answers in a cassette. Questions
+    that it already answers are not asked again. Ctrl-C keeps the answers; repeat the command to resume. Exits 1 if
+    a question has no vote. Questions that timed out, did not reach the model or exceeded the budget are asked again the
+    next time. A model that fails 20 questions in a row stops the recording.
+
+    Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
+    """
+    from quorum.replay.cassette.batches import submitted
+    from quorum.replay.cassette.find import Span, asked_outside, record_span, unanswered, unusable
+    from quorum.replay.cassette.find import estimate as estimated
+    from quorum.replay.cassette.recorded import RecordedVerdicts
+    from quorum.replay.progress import asking_progress, replay_progress
+    from quorum.reports.measures.caveats import of_text_keys
+    from quorum.archive.reader.sources import open_archive
+    from quorum.storage.book.files import archive_of, load_book
+
+    read = load_book(book, overrides, archive)
+    if not asked_outside(read):
+        raise BookError(f"{book}: uses only offline voters, so there is nothing to record")
+    span = Span(archive_of(read, book, archive), *parse_span(start, end))
+    source = open_archive(span.archive, read, span.start_ns, span.end_ns)
+    tell(*(f"warning: {each}" for each in of_text_keys(read, source)))
+    if estimate:
+        with gc_paused(), replay_progress() as on_progress:
+            found = estimated(read, span, cassette, on_progress, source)
+        print_estimate(read, found)
+        if count := submitted(cassette):
+            say(f"Questions that wait in a batch: {count:,}. They are priced here, but will not be sent again.")
+        return
+    stopping = threading.Event()
+    with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():
+        asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping, opened=source)
+    calls, cost = sum(asked.calls.values()), sum(asked.cost_usd.values())
+    failures = len(asked.failed) + asked.unusable
+    say(
+        f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
+        f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers"
+    )
+    if reasons := unanswered(asked) + unusable(asked):
+        fail(*reasons)

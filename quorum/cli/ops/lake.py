@@ -1,0 +1,356 @@
+"""`quorum ops lake`: sets up, verifies and compacts a lake, and builds bars, topics and tables from the log."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from datetime import date
+from pathlib import Path
+from time import time_ns
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from quorum.cli.cluster import cluster, is_kafka_chosen
+from quorum.cli.options import pairs, refuse_options
+from quorum.cli.printing import fail, interruptible, print_table, say, tell
+from quorum.schemas.errors import QuorumError, StoreError
+from quorum.storage.span import parse_time
+
+if TYPE_CHECKING:
+    from quorum.archive.lake.chains import Partition
+    from quorum.connectors.store.protocol import Store
+    from quorum.streams.kafka.settings import Kafka
+
+NOT_SHOWN = (
+    "This cannot detect that the newest segments were removed together with their head: save the heads elsewhere "
+    "(--save-heads) and check against them next time (--heads)."
+)
+Lake = Annotated[str, typer.Argument(help="Folder or s3://bucket/prefix.", metavar="LAKE")]
+Topics = Annotated[list[str] | None, typer.Option("--topic", help="Only this topic; repeatable.")]
+commands = typer.Typer(help="Maintain a lake, the permanent copy of all topics.", rich_markup_mode=None)
+
+
+@commands.command("verify")
+def verify(
+    lake: Lake,
+    topics: Topics = None,
+    deep: Annotated[bool, typer.Option("--deep", help="Also read and check every record.")] = False,
+    heads: Annotated[
+        list[str] | None, typer.Option("--head", help="A saved head: TOPIC/PARTITION=SHA; repeatable.")
+    ] = None,
+    heads_file: Annotated[Path | None, typer.Option("--heads", help="File of heads saved by --save-heads.")] = None,
+    save: Annotated[Path | None, typer.Option("--save-heads", help="Save the current heads to this file.")] = None,
+) -> None:
+    """Verify that a lake is complete and unchanged.
+
+    Exits 1 if anything was changed, lost, added or reordered.
+
+    Example: quorum ops lake verify s3://bucket/lake --heads heads.json --save-heads heads.json
+    """
+    from quorum.archive.lake.verify import read_heads, save_heads
+    from quorum.archive.lake.verify import verify as prove
+    from quorum.connectors.store.opening import open_store
+    from quorum.display.console import counted_progress
+
+    known = read_heads(heads_file, topics or []) if heads_file else {}
+    known |= pairs("--head", heads, "TOPIC/PARTITION=SHA, as in --head journal/3=0a1b…")
+    with interruptible("nothing was verified"), counted_progress("verifying") as progress:
+        report = prove(open_store(lake), topics=topics or [], deep=deep, heads=known, progress=progress)
+    what = f"{report.segments:,} segments, {report.rows:,} records, {report.files:,} files, {report.bytes:,} bytes"
+    if count := len(report.faults):
+        say(*report.faults, f"NOT intact: {count:,} fault{'s' if count > 1 else ''} in {what}")
+        fail()
+    say(f"intact: {what}")
+    if save is not None:
+        save_heads(save, report.heads)
+    if not known:
+        say(NOT_SHOWN)
+
+
+@commands.command("status")
+def status(lake: Lake, topics: Topics = None) -> None:
+    """Show the size, offsets and time range of each topic.
+
+    If QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, also shows since when records wait on Kafka, and exits 1
+    if no archiver can continue a partition.
+
+    Example: quorum ops lake status s3://bucket/lake --topic journal
+    """
+    from quorum.archive.lake.chains import partitions_of, read_partition
+    from quorum.connectors.store.opening import open_store
+
+    store = open_store(lake)
+    places = partitions_of(store, topics or [])
+    chains = [(topic, read_partition(store, topic, partition)) for topic, partition in places]
+    rows = (_row(topic, [chain for of, chain in chains if of == topic]) for topic in dict(places))
+    print_table(("topic", "partitions", "segments", "records", "files", "bytes", "offsets", "from", "to"), rows)
+    if is_kafka_chosen():
+        _compare_with_kafka(store, [chain for _, chain in chains])
+    else:
+        tell("This does not show whether archiving goes on; set QUORUM_KAFKA_BOOTSTRAP to compare with Kafka.")
+
+
+def _compare_with_kafka(store: Store, chains: Sequence[Partition]) -> None:
+    from quorum.display.formats import moment
+    from quorum.streams.lake.backlog import backlogs
+
+    found = backlogs(cluster(), store, chains)
+    if not found:
+        say("Kafka has nothing newer in these topics.")
+    if waiting := [(each.since, each.name) for each in found if not each.obstacle]:
+        since, name = min(waiting)
+        say(f"Partitions with records to archive: {len(waiting):,}. The oldest, in {name}, is of {moment(since)} UTC.")
+    if stuck := [f"{each.name} cannot be archived here: {each.obstacle}" for each in found if each.obstacle]:
+        fail(*stuck, "keep this lake, and see docs/runbook/lost-topic.md")
+
+
+@commands.command("compact")
+def compact(
+    lake: Lake,
+    topics: Topics = None,
+    before: Annotated[
+        str | None, typer.Option(help="Only hours that end by this time, UTC. Default: all past hours.")
+    ] = None,
+) -> None:
+    """Merge the small files of past hours.
+
+    Leaves one file per hour, event type and partition.
+
+    Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
+    """
+    from quorum.archive.lake.chains import partitions_of
+    from quorum.archive.lake.compact import compact as merge
+    from quorum.connectors.store.opening import open_store
+    from quorum.display.console import counted_progress
+
+    store = open_store(lake)
+    until = min(parse_time(before) or time_ns(), time_ns())
+    merges = files = 0
+    places = partitions_of(store, topics or [])
+    with interruptible("finished merges are complete"), counted_progress("compacting") as progress:
+        for done, (topic, partition) in enumerate(places, 1):
+            merged = merge(store, topic, partition, until)
+            merges, files = merges + merged.merges, files + merged.files
+            progress(done, len(places))
+    say(f"{lake}: {files:,} files merged into {merges:,}")
+
+
+@commands.command("setup")
+def setup(
+    ctx: typer.Context,
+    lake: Lake,
+    kms_key: Annotated[str, typer.Option(help="ID or ARN of a KMS key. Default: S3-managed keys.")] = "",
+    lock: Annotated[
+        Literal["none", "governance", "compliance"],
+        typer.Option(help="Object Lock mode; keeps decisions, orders, fills and the journal for seven years."),
+    ] = "none",
+    athena: Annotated[
+        str | None, typer.Option(metavar="DATABASE", help="Only print the SQL that creates its tables in Athena.")
+    ] = None,
+) -> None:
+    """Set a lake's encryption, Object Lock and bucket lifecycle.
+
+    Applies what the store supports, and says what it lacks. Fails if it lacks --lock or --kms-key.
+
+    Example: quorum ops lake setup s3://bucket/lake --lock governance
+
+    With --athena, the lake is neither read nor changed. The tables find their partitions without a crawler.
+
+    Example: quorum ops lake setup s3://bucket/lake --athena quorum > tables.sql
+    """
+    if athena is not None:
+        from quorum.archive.sql.ddl import ddl
+
+        refuse_options(ctx, "--athena", "kms_key", "lock")
+        sys.stdout.write(ddl(lake, athena))
+        return
+    from quorum.connectors.store.opening import apply_policy
+    from quorum.connectors.store.policy import NO_ENCRYPTION, Policy
+
+    policy = Policy(encryption="aws:kms" if kms_key else "AES256", kms_key=kms_key, lock="" if lock == "none" else lock)
+    lacks = apply_policy(lake, policy)
+    encryption = "none" if NO_ENCRYPTION in lacks else policy.encryption
+    say(f"{lake}: set up (encryption {encryption}, lock {lock})")
+    say(*(f"this store lacks {feature}" for feature in lacks))
+
+
+@commands.command("build")
+def build(
+    lake: Lake,
+    start: Annotated[str, typer.Option("--from", metavar="DAY", help="First day, UTC: 2024-01-31.")] = "",
+    end: Annotated[str, typer.Option("--to", metavar="DAY", help="End, UTC, exclusive.")] = "",
+) -> None:
+    """Build bars and indicators from ticks, and sentiment from texts.
+
+    Writes bars of 1m, 5m and 1h, their indicators, and hourly sentiment to the lake's processed/ folder. Repeat it as
+    the lake grows; the same records give the same bytes. To replay the bars, use --archive LAKE/processed.
+
+    Example: quorum ops lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
+    """
+    from quorum.archive.processed.build import build as make
+    from quorum.archive.processed.indicators import build_indicators
+    from quorum.connectors.store.opening import open_store
+    from quorum.display.console import Console
+    from quorum.strategies.columns import IndicatorColumns
+
+    first, last = (_day(text) if text else None for text in (start, end))
+    left = "finished days have their bars, but may lack indicators"
+    with interruptible(left), Console(file=sys.stderr).status("building") as shown:
+        store = open_store(lake)
+        report = make(store, first, last, lambda day: shown.update(f"built {day}"))
+        shown.update("computing indicators")
+        files = report.files + build_indicators(store, IndicatorColumns, first)
+    rows = ", ".join(f"{count:,} {what}" for what, count in sorted(report.rows.items())) or "no finished period"
+    say(f"{lake}: {rows}, in {files:,} files")
+    if late := {name: count for name, count in report.late.items() if count}:
+        counts = ", ".join(f"{count:,} of {name}" for name, count in late.items())
+        say(f"trades that arrived too late for their bar: {counts}")
+
+
+@commands.command("restore")
+def restore(
+    lake: Annotated[
+        str | None, typer.Argument(help="Folder or s3://bucket/prefix; optional for `fills` alone.", metavar="[LAKE]")
+    ] = None,
+    topics: Topics = None,
+    namespace: Annotated[
+        str | None, typer.Option(help="Prefix of the restored topics: `restored.`. Default: QUORUM_KAFKA_NAMESPACE.")
+    ] = None,
+) -> None:
+    """Restore a lake's topics to Kafka.
+
+    Keys, values, headers, timestamps, partitions and offsets are restored. The lake is verified first. The target
+    topics must be empty, or left by an interrupted restore; their retention is set to unlimited.
+
+    Example: quorum ops lake restore s3://bucket/lake --topic journal --namespace restored.
+
+    For books that Quorum executes at a real venue, `fills` is then completed from the journal. That needs no lake.
+
+    Example: quorum ops lake restore --topic fills
+    """
+    from msgspec import structs
+
+    from quorum.schemas.topics import FILLS
+
+    if lake is None and topics != [FILLS]:
+        raise QuorumError("name the lake; only `--topic fills` can be restored without one")
+    kafka = cluster()
+    if namespace is not None:
+        kafka = structs.replace(kafka, namespace=namespace)
+    if lake is not None:
+        _restore_topics(kafka, lake, topics or [])
+    if (not topics or FILLS in topics) and not _complete_fills(kafka) and lake is None:
+        raise QuorumError("nothing was restored: no running book uses Quorum's venue executor; name a lake")
+    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook/lost-topic.md.")
+
+
+def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
+    from quorum.connectors.store.opening import open_store
+    from quorum.display.console import counted_progress
+    from quorum.display.formats import moment
+    from quorum.schemas.topics import JOURNAL
+    from quorum.streams.kafka.reading import newest_position
+    from quorum.streams.lake.restore import restore as write
+
+    with interruptible("repeat the command to resume"), counted_progress("restoring") as progress:
+        done = write(kafka, open_store(lake), topics, progress)
+    for topic in dict.fromkeys(each.topic for each in done):
+        parts = [each for each in done if each.topic == topic]
+        records, there = sum(each.records for each in parts), sum(each.there for each in parts)
+        before = f" in addition to {there:,} already there" if there else ""
+        until = f", up to {moment(at)} UTC" if (at := max(each.ends_at for each in parts)) else ""
+        say(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}{until}")
+        if retimed := sum(each.retimed for each in parts):
+            say(f"  {retimed:,} of them had no producer timestamp and got new ones")
+    for each in (each for each in done if each.topic == JOURNAL):
+        for book, seq in sorted(newest_position(kafka, each.partition).seqs.items()):
+            say(f"book {book} is restored up to journal entry {seq:,}, at {moment(each.ends_at)} UTC")
+
+
+def _complete_fills(kafka: Kafka) -> bool:
+    """Complete `fills` from the journal, and return whether any book is concerned."""
+    from quorum.display.console import counted_progress
+    from quorum.streams.lake.fills import complete_fills
+
+    advice = "resume with `quorum ops lake restore --topic fills`, without the lake"
+    with interruptible(advice), counted_progress("completing fills") as progress:
+        done = complete_fills(kafka, progress)
+    for book, records, _ in (each for each in done if not each.refusal):
+        say(f"{book}: {records:,} records of `fills` taken from the journal; run `quorum venue check --reconcile`")
+    if refused := [f"{each.book}: `fills` was not completed, because {each.refusal}" for each in done if each.refusal]:
+        fail(*refused, 'leave the stops at the venue; see "A real book has lost records" in docs/runbook/lost-topic.md')
+    return bool(done)
+
+
+@commands.command("postgres")
+def postgres(
+    ctx: typer.Context,
+    dsn: Annotated[
+        str, typer.Argument(metavar="DSN", help="The database. Put its password in PGPASSWORD or ~/.pgpass.")
+    ],
+    runs: Annotated[
+        list[Path] | None, typer.Argument(metavar="[RUN]...", help="Run folders to load instead of the live books.")
+    ] = None,
+    once: Annotated[bool, typer.Option("--once", help="Exit at the current end of the log.")] = False,
+    rebuild: Annotated[
+        bool, typer.Option("--rebuild", help="Replace the rows of the live books in one transaction, then exit.")
+    ] = False,
+    allow_gaps: Annotated[
+        bool, typer.Option("--allow-gaps", help="Continue if Kafka has deleted records, and list them in ml.gaps.")
+    ] = False,
+) -> None:
+    """Copy predictions, outcomes and decisions to PostgreSQL.
+
+    Writes them and risk events to the schema `ml`, each exactly once. Follows the live books on Kafka until it is
+    stopped. With run folders, it replaces their rows and exits.
+
+    \b
+    Examples:
+      quorum ops lake postgres postgresql://quorum@localhost/trading
+      quorum ops lake postgres dbname=trading out/demo/run
+    """
+    from quorum.streams.postgres.database import connect
+
+    if runs:
+        from quorum.storage.rundir import open_run
+        from quorum.streams.postgres.tables import project_run
+
+        refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")
+        for run in runs:
+            open_run(run)
+        with connect(dsn) as connection:
+            for run in runs:
+                say(project_run(connection, run))
+        return
+
+    from quorum.streams.monitoring import logs
+    from quorum.streams.postgres.projector import Projector, follow
+    from quorum.streams.shutdown import stop_on_signal
+
+    kafka = cluster()
+    if once or rebuild:
+        with connect(dsn) as connection:
+            say(Projector(connection, kafka, allow_gaps=allow_gaps).catch_up(rebuild=rebuild))
+    else:
+        logs.configure("projector", secrets=[kafka.password])
+        with stop_on_signal() as stopping:
+            follow(dsn, kafka, stopping, allow_gaps=allow_gaps)
+
+
+def _day(text: str) -> date:
+    try:
+        return date.fromisoformat(text)
+    except ValueError:
+        raise StoreError(f"{text!r} is not a date; write 2024-01-31") from None
+
+
+def _row(topic: str, chains: Sequence[Partition]) -> tuple[str, ...]:
+    from quorum.display.formats import moment
+
+    manifests = [link.manifest for chain in chains for link in chain.links]
+    files = [file for chain in chains for file, _ in chain.files.values()]
+    times = [at for each in manifests for at in (each.observed_from, each.observed_to) if at]
+    records, offsets = sum(each.rows for each in manifests), sum(each.next - each.first for each in manifests)
+    counts = len(chains), len(manifests), records, len(files), sum(file.bytes for file in files), offsets
+    return topic, *(f"{count:,}" for count in counts), *(moment(end(times)) if times else "-" for end in (min, max))

@@ -1,0 +1,167 @@
+"""`quorum ops worker`: runs one role of live trading."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import typer
+
+from quorum.display.choices import one_of
+from quorum.cli.live.executing import AccountOptions, execute
+from quorum.cli.live.live import Every, Host, Lake, Name, Port, Processes, Start
+from quorum.cli.options import Overrides, amount, refuse_options
+from quorum.cli.printing import say
+from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+    from quorum.streams.hosting.service import Service
+
+_OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw", "shadow")
+_ONLY_FOR = {
+    **dict.fromkeys(("lake", "topics", "every_s"), ("archiver",)),
+    **dict.fromkeys(("comprehend", "per_day_usd"), ("sentiment",)),
+    **dict.fromkeys(_OF_AN_ACCOUNT, ("executor",)),
+    "start": ("sequencer", "bars", "sentiment"),
+    "feeds": ("feed",),
+    "processes": ("desk",),
+    "overrides": ("sequencer", "desk", "gateway", "executor", "feed"),
+}
+"""Parameter to the roles that use it."""
+WithComprehend = Annotated[
+    bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
+]
+PerDayUsd = Annotated[
+    str, typer.Option(help="Spending cap for Comprehend per UTC day.", metavar="USD", show_default=False)
+]
+
+
+def worker(
+    ctx: typer.Context,
+    role: Annotated[
+        Literal["sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed"],
+        typer.Argument(help="Role to run."),
+    ],
+    subject: Annotated[
+        str, typer.Argument(help="Feed, routes of alerts, or a book.", metavar="[FEED|ROUTES.yaml|BOOK.yaml]")
+    ] = "",
+    name: Name = "",
+    port: Port = 0,
+    host: Host = "127.0.0.1",
+    start: Start = "latest",
+    lake: Lake = "",
+    every_s: Every = 60.0,
+    topics: Annotated[list[str] | None, typer.Option("--topics", help="Archive only this topic; repeatable.")] = None,
+    feeds: Annotated[Path | None, typer.Option(help="File that defines the feeds.", metavar="FEEDS.yaml")] = None,
+    comprehend: WithComprehend = False,
+    per_day_usd: PerDayUsd = "",
+    venue: VenueName = "",
+    confirm: Confirm = "",
+    url: Url = "",
+    cannot_withdraw: CannotWithdraw = False,
+    shadow: Shadow = False,
+    overrides: Overrides = None,
+    processes: Processes = None,
+) -> None:
+    """Run one role of live trading, to spread it over machines.
+
+    Workers of the same role share its work; a feed has one worker. Workers read from Kafka which books to run; `quorum
+    books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
+    BOOK.yaml to allow the files that it names. For the role `feed`, BOOK.yaml runs the feeds that the book implies.
+
+    The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/venues.md), and exits with
+    code 8 when another takes over.
+
+    \b
+    Examples:
+      quorum ops worker executor real.yaml --venue binance
+      quorum ops worker alerts alerts.yaml
+      quorum ops worker desk --worker desk-1
+      quorum ops worker archiver --lake s3://bucket/lake
+      quorum ops worker sentiment --comprehend --per-day-usd 1
+      quorum ops worker feed binance --feeds feeds.yaml
+    """
+    from quorum.storage.book.files import inspect_book, load_book
+    from quorum.streams.hosting.service import Service, feed_service
+
+    check_options(ctx)
+    cap = amount("--per-day-usd", per_day_usd) if comprehend else None
+    if venue:
+        account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
+        execute(inspect_book(Path(subject), overrides), account, name, port, host)
+    elif role == "feed" and _is_book(subject):
+        _feed_book(Service(name, role, port, host), load_book(Path(subject), overrides), feeds)
+    elif feeds:
+        feed_service(subject, feeds, name, port, host).run()
+    elif role == "alerts":
+        Service(name, role, port, host).run_alerts(Path(subject))
+    else:
+        if subject:
+            _trust(Path(subject), overrides or [], role)
+        service = Service(name, role, port, host)
+        if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
+            service.add_processor(role, start, cap)
+        elif role == "archiver":
+            service.add_archiver(lake, every_s, tuple(topics or ()))
+        _run(service, role, start, processes if role == "desk" else 1)
+
+
+def _feed_book(service: Service, book: Book, feeds: Path | None) -> None:
+    from quorum.cli.live.parts import add_feeds
+
+    service.connect()
+    add_feeds(service, [book], feeds)
+    service.run()
+
+
+def _is_book(subject: str) -> bool:
+    return subject.endswith((".yaml", ".yml"))
+
+
+def _run(service: Service, role: str, start: Start, processes: int | None) -> None:
+    from quorum.streams.live import ROLES
+    from quorum.streams.supervision import tune_interpreter
+
+    tune_interpreter()
+    service.run([each for each in ROLES if each == role], start, processes=processes)
+
+
+def check_options(ctx: typer.Context) -> None:
+    """Raise QuorumError if the role lacks an argument that it needs, or was given one that it does not use."""
+    from quorum.schemas.topics import TOPICS
+
+    given = ctx.params
+    role, subject = given["role"], given["subject"]
+    refuse_options(ctx, f"the role {role}", *(name for name, roles in _ONLY_FOR.items() if role not in roles))
+    if subject and role in ("archiver", "bars", "sentiment"):
+        raise QuorumError(f"unexpected argument {subject} for {role}; `quorum books apply BOOK.yaml` starts a book")
+    if any(given[name] for name in _OF_AN_ACCOUNT) and not (subject and given["venue"]):
+        raise QuorumError("the options of an account need `quorum ops worker executor BOOK.yaml --venue NAME`")
+    if role == "alerts" and not subject:
+        raise QuorumError("name the file with the routes: `quorum ops worker alerts ROUTES.yaml`")
+    if role == "feed" and not (_is_book(subject) or (subject and given["feeds"])):
+        raise QuorumError("name a BOOK.yaml, or a feed and its file: `quorum ops worker feed NAME --feeds feeds.yaml`")
+    if role == "archiver" and not given["lake"]:
+        raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
+    for topic in given["topics"] or ():
+        one_of([each.name for each in TOPICS], topic, "topic")
+    if given["overrides"] and not (_is_book(subject) if role == "feed" else subject):
+        raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
+    if given["comprehend"] != bool(given["per_day_usd"]):
+        raise QuorumError("--comprehend and --per-day-usd go together, as in --comprehend --per-day-usd 1")
+
+
+def _trust(path: Path, overrides: list[str], role: str) -> None:
+    """Trust the Python files of the book that was given to a worker."""
+    from quorum.storage.book.files import load_book, trust_books
+
+    book = load_book(path, overrides)
+    if role == "executor" and book.accounts:
+        raise QuorumError(f"the paper executor ignores books with accounts; add --venue {min(book.accounts)}")
+    trust_books([book])
+    files = ", ".join(map(str, book.code)) or "none"
+    apply = shlex.join(["quorum", "books", "apply", str(path), *(f"--set={each}" for each in overrides)])
+    say(f"Python files that may run: {files}; to start or change the book, run `{apply}`")

@@ -1,0 +1,123 @@
+"""How every command talks to its user: lines, tables, questions, and the sentence that ends it."""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import zip_longest
+from typing import IO, TYPE_CHECKING, NoReturn
+
+import typer
+
+from quorum.runtime.interrupt import INTERRUPTED
+from quorum.display.output import json_text
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from rich.text import Text
+
+FAILED = 1
+"""Exit code of a command that ran, and found a fault or left work undone."""
+LONGEST_WHOLE_WORD = 24
+UNLIMITED_WIDTH = 10_000
+_FIGURE = re.compile(r"$|[-+$\N{MINUS SIGN}\N{EN DASH}]*(\d|$)")
+
+
+def say(*lines: object) -> None:
+    """Print lines on standard output."""
+    sys.stdout.writelines(f"{line}\n" for line in lines)
+
+
+def print_json(document: object) -> None:
+    """Print the result of a command with --json."""
+    sys.stdout.write(json_text(document))
+
+
+def tell(*sentences: str) -> None:
+    """Print remarks that are not part of the result on standard error."""
+    sys.stderr.writelines(f"quorum: {sentence}\n" for sentence in sentences)
+
+
+def fail(*sentences: str, code: int = FAILED) -> NoReturn:
+    """Print the sentences on standard error, and exit with `code`."""
+    tell(*sentences)
+    raise typer.Exit(code)
+
+
+def emphasize(*lines: str, style: str = "bold") -> None:
+    """Print lines in a style, if the terminal has colors."""
+    from quorum.display.console import Console
+
+    for line in lines:
+        Console(highlight=False).print(line, style=style, soft_wrap=True)
+
+
+def print_caveats(caveats: Iterable[str]) -> None:
+    """Print what to know before quoting a result."""
+    emphasize(*caveats, style="bold yellow")
+
+
+def print_table(
+    headings: Sequence[str], rows: Iterable[Sequence[str | Text]], title: str = "", file: IO[str] | None = None
+) -> None:
+    """Print a table, with figures on the right of their columns. Short rows are padded, so `()` is a blank line.
+
+    Text wraps to the width of the terminal, or to COLUMNS. Nothing is truncated: a number would look like another one.
+    """
+    from rich.box import SIMPLE
+    from rich.table import Table
+
+    from quorum.display.console import Console
+
+    table, rows = Table(box=SIMPLE, padding=(0, 1, 0, 0), show_header=any(headings)), list(rows)
+    for heading, *cells in zip_longest(headings, *rows, fillvalue=""):
+        widest = max(map(len, [*str(heading).split(), *"\n".join(map(str, cells)).split("\n")]))
+        if _are_figures(cells):
+            table.add_column(heading, justify="right", min_width=widest, overflow="fold")
+        else:  # a name that is folded cannot be copied
+            word = max(map(len, " ".join(map(str, (heading, *cells))).split()), default=0)
+            table.add_column(heading, min_width=min(word, LONGEST_WHOLE_WORD), overflow="fold")
+    for row in rows:
+        table.add_row(*row)
+    console = Console(file, highlight=False)
+    if not console.is_terminal and "COLUMNS" not in os.environ:
+        console.width = UNLIMITED_WIDTH
+    if title:
+        console.print(title, soft_wrap=True)
+    console.print(table, crop=False)
+
+
+def print_columns(rows: Iterable[Sequence[str]]) -> None:
+    """Print aligned columns, one row per line however narrow the terminal is, so that ids and paths can be copied."""
+    aligned = []
+    for column in zip(*rows, strict=True):
+        cells = [" ".join(cell.splitlines()) for cell in column]
+        align, width = str.rjust if _are_figures(cells[1:]) else str.ljust, max(map(len, cells))
+        aligned.append([align(cell, width) for cell in cells])
+    say(*("  ".join(row).rstrip() for row in zip(*aligned, strict=True)))
+
+
+def _are_figures(cells: Sequence[object]) -> bool:
+    """Return whether a column holds numbers, each perhaps with a unit."""
+    return bool(cells) and all(_FIGURE.match(str(cell)) and not re.search(r"[a-z]{4}", str(cell)) for cell in cells)
+
+
+def confirm(question: str, what: str, *, yes: bool) -> None:
+    """Ask before doing `what`, unless --yes was given. Raises QuorumError without a terminal; exits if declined."""
+    if yes:
+        return
+    if not sys.stdin.isatty():
+        raise QuorumError(f"{what} needs confirmation; without a terminal, add --yes")
+    typer.confirm(question, abort=True, err=True)
+
+
+@contextmanager
+def interruptible(left: str = "") -> Iterator[None]:
+    """Answer Ctrl-C with one sentence, which says what is `left`, and its exit code."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        fail(f"interrupted{left and f'; {left}'}", code=INTERRUPTED)

@@ -1,0 +1,89 @@
+"""`quorum serve`: the web UI and the API, for finished runs and live books."""
+
+from __future__ import annotations
+
+import getpass
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from quorum.cli.cluster import kafka_log
+from quorum.cli.options import SERVE_PORT
+from quorum.cli.printing import say, tell
+from quorum.runtime.garbage_collection import freeze, gc_paused
+
+if TYPE_CHECKING:
+    from quorum.api.security.access import Access
+
+WORKSPACE = typer.Option(
+    exists=True,
+    file_okay=False,
+    help="Folder for what pages upload, save and replay. Default without RUNS and --live: this one.",
+)
+
+
+def serve(
+    runs: Annotated[
+        list[Path] | None,
+        typer.Argument(metavar="[RUNS]...", help="Run folders, or folders that contain runs."),
+    ] = None,
+    workspace: Annotated[Path | None, WORKSPACE] = None,
+    live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
+    history: Annotated[int, typer.Option(min=1, metavar="HOURS", help="How far back to read live books.")] = 24,
+    read_only: Annotated[bool, typer.Option("--read-only", help="Refuse commands, orders and what-ifs.")] = False,
+    host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
+    port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on; 0 takes a free one.")] = SERVE_PORT,
+    url: Annotated[
+        list[str] | None, typer.Option(help="Address that browsers use, such as a TLS proxy's; repeatable.")
+    ] = None,
+) -> None:
+    """Start, compare and explore runs in a browser, and serve the API.
+
+    Prints a link that logs one browser in. `quorum ops token --link` prints another, and `quorum ops token NAME`
+    a token for a program. The API is described at /docs. A workspace's runs are those in its `runs` and `out`.
+
+    Example: quorum serve
+
+    Example: quorum serve out/demo/run
+
+    Example: quorum serve --live --url https://quorum.example.com
+    """
+    with gc_paused():
+        from quorum.api.security.access import access_of
+        from quorum.api.server import listen, server_of
+        from quorum.api.sources import Sources
+
+    workspace = workspace or (None if runs or live else Path())
+    access = access_of(host, url or (), read_only=read_only)
+    sources = Sources(runs or (), kafka_log() if live else None, history * 3_600, workspace)
+    with listen(host, port) as listener:
+        announce(access, host, listener.getsockname()[1])
+        if live:
+            say(f"Pages open once the last {history} h have been read from Kafka.")
+        sys.stdout.flush()
+        with gc_paused():  # a browser can connect meanwhile
+            from quorum.api.app import create_app
+
+            server = server_of(create_app(sources, access, is_lazy=not live), access)
+            freeze()  # all this lasts as long as the server
+        server.run([listener])
+
+
+def announce(access: Access, host: str, port: int) -> None:
+    """Print a link that logs in, or how to get one if the output may be logged."""
+    from quorum.api.security.access import LOOPBACK, in_url
+    from quorum.api.security.credentials import USUAL
+
+    address = access.origins[0] if access.origins else f"http://{in_url(host)}:{port}"
+    if in_url(host) not in LOOPBACK:
+        tell(f"traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it")
+    user = getpass.getuser()
+    if sys.stdout.isatty():
+        link = access.credentials.link(address, user, access.scopes & USUAL, signs_as=user)
+        sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
+    else:  # whoever reads the log could use the link
+        sys.stdout.write(f"Serving {address}\nTo log in, run: ")
+    say(f"quorum ops token --link --url {address}")
+    sys.stdout.flush()

@@ -1,0 +1,1 @@
+"""How Quorum shows things to people: numbers and times, tables, progress bars, and safe terminal output."""

@@ -1,0 +1,301 @@
+"""Describes any event in one sentence. Sentences may quote outside text, so callers must escape them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import Any
+
+from quorum.agents.rollout.record import accuracy_of
+from quorum.agents.state.voting import takes_side
+from quorum.display.formats import moment, number, percent, price, signed, span
+from quorum.schemas.base import NS_PER_MS, Event, venue_of
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
+from quorum.schemas.book.lessons import name_of
+from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events import (
+    accounting,
+    control,
+    decisions,
+    execution,
+    lessons,
+    market,
+    operations,
+    placements,
+    rollout,
+    texts,
+    trades,
+    verdicts,
+)
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
+
+MAX_CHARS = 400
+STAGES: dict[rollout.Stage, str] = {
+    "shadow": "is asked, but has no vote",
+    "share": "votes on a share of the questions",
+    "full": "votes on every question",
+    "stopped": "is no longer asked",
+    "removed": "is no longer a candidate",
+}
+_TRIGGERS = {"cadence": "on schedule", "news": "because of news", "request": "on request"}
+_NO_SIGNAL = {
+    "disagreement": "the models disagree",
+    "no_quorum": "too few models answered",
+    "abstained": "too few models took a side",
+    "superseded": "a newer question was decided first",
+}
+_FLAGGED = {
+    "no_price_move": "prices do not show what it claims",
+    "injection": "it reads like an instruction to a model",
+    "uncorroborated": "no second source makes its claim",
+}
+
+
+def describe(event: Event) -> str:
+    """Return one sentence on what happened."""
+    sentence = _SENTENCES.get(type(event), _by_name)(event)
+    return sentence if len(sentence) <= MAX_CHARS else f"{sentence[: MAX_CHARS - 1]}…"
+
+
+def setting_of(limit: str) -> str:
+    """Return the path of the setting that a refusal names, or an empty string if it names none."""
+    head, _, rest = limit.partition(".")
+    if head in RiskSettings.__struct_fields__:
+        return f"risk.{limit}"
+    if limit in Instrument.__struct_fields__:
+        return f"instruments.{limit}"
+    if rest and head in Book.__struct_fields__:
+        return limit
+    return next((f"breakers.{row.setting}" for rule, row in BREAKERS.items() if limit in (rule, row.setting)), "")
+
+
+def one_line(text: str) -> str:
+    """Join the lines of a text, so that outside text cannot pass for a line of an answer."""
+    return " ".join(text.split())
+
+
+def _by_name(event: Event) -> str:
+    """Describe an event by its type, which reads as a sentence: `BookPaused` becomes "Book paused by ann: lunch"."""
+    name = re.sub(r"(?<=[a-z])(?=[A-Z])", " ", type(event).__name__).capitalize()
+    by = f" by {event.operator}" if isinstance(event, control.Command) else ""
+    return _with(name + by, getattr(event, "reason", "") or getattr(event, "error", ""))
+
+
+def _with(sentence: str, detail: str) -> str:
+    return f"{sentence}: {detail}" if detail else sentence
+
+
+def _words(name: str) -> str:
+    return name.replace("_", " ")
+
+
+def describe_vote(vote: decisions.Vote) -> str:
+    """Return how one voter was counted."""
+    if vote.failure or not vote.verdict:
+        return f"{vote.model} did not answer ({_words(vote.failure) or 'no verdict before the deadline'})"
+    said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else "abstains"
+    return f"{vote.model} {said if vote.weights is None else f'wants {describe_weights(vote.weights, vote.keeps)}'}"
+
+
+def _verdict(e: verdicts.VerdictGiven) -> str:
+    abstains = e.action == "HOLD" and not e.confidence
+    said = f"says {e.action}" if e.weights is None else f"wants {describe_weights(e.weights, e.keeps)}"
+    return _with(f"{e.model} {'abstains' if abstains else f'{said} ({e.confidence:.2f})'}", e.reasoning)
+
+
+def _proposal(e: decisions.TradeProposed) -> str:
+    what = f"for a {_words(e.exit_kind)}" if e.exit_kind else "to add" if e.adds else f"to go {e.target}"
+    return f"Proposal {what} in {e.instrument} at {price(e.price)}: {e.reason}"
+
+
+def _approval(e: decisions.TradeApproved) -> str:
+    cuts = ", ".join(f"{each.limit} cut {number(each.before)} to {number(each.after)}" for each in e.clamps)
+    what = "an exit" if e.reduce_only else f"a {_words(e.style)} entry" if e.style else "an entry"
+    venues = f", the best after fees ({'; '.join(map(describe_route, e.routes))})" if e.routes else ""
+    return _with(f"Risk approved {what} to {e.side} {e.quantity:f} {e.instrument}{venues}", cuts)
+
+
+def describe_route(route: decisions.Route) -> str:
+    """Return what an entry would have cost at a venue, or why it could not go there."""
+    cost = f"{price(route.price)} and {route.fee_bps:g} bps make {price(route.net_price)}"
+    return f"{venue_of(route.instrument)}: {route.excluded or cost}"
+
+
+def describe_check(e: decisions.Checked | decisions.TradeRejected) -> str:
+    """Return a check's limit and what it measured, after the reason if it failed."""
+    details = (
+        [f"{e.limit} is {e.limit_value}", e.value and f"measured {e.value}"] if e.limit_value else [e.limit, e.value]
+    )
+    detail = ", ".join(filter(None, details))
+    return f"{e.reason} ({detail})" if e.reason and detail else e.reason or detail
+
+
+def _rejection(e: decisions.TradeRejected) -> str:
+    return f"Risk rejected a trade in {e.instrument}: {'; '.join(map(describe_check, e.checks)) or describe_check(e)}"
+
+
+def _confirmation(e: decisions.ConfirmationRequested) -> str:
+    trade = f"{e.side} {e.quantity:f} {e.instrument} ({number(e.notional)})"
+    if e.closes:
+        trade += ", which closes the position," if e.target == "flat" else f", after closing the {e.closes:f} held,"
+    why = f", because the {_words(e.breaker)} breaker is open" if e.breaker else ""
+    return f"A person must confirm the trade to {trade} by {moment(e.expires_at)} UTC{why}"
+
+
+def _breaker(e: decisions.BreakerTripped) -> str:
+    until = f"{moment(e.until)} UTC" if e.until else "an operator resumes the book"
+    effect = EFFECTS[e.action] + ("; it stays open" if e.action == "alert" else "")
+    return _with(f"The {_words(e.rule)} breaker tripped{measured(e)} and {effect} until {until}", e.reason)
+
+
+def _order(e: execution.OrderRequested) -> str:
+    level = e.trigger_price or e.limit_price
+    distance = f"{e.trigger_pct:f} %" if e.trigger_pct else e.trigger_distance and price(e.trigger_distance)
+    away = f"{distance} from the entry price" if distance else "the market"
+    role = "Post-only entry" if e.post_only else "Stop entry" if e.is_stop_entry else e.purpose.capitalize()
+    limit = f", with a limit of {price(e.limit_price)}" if e.trigger_price and e.limit_price else ""
+    return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}{limit}"
+
+
+def _fill(e: execution.OrderFilled) -> str:
+    trade = f"{'Bought' if e.side == 'buy' else 'Sold'} {e.quantity:f} {e.key} at {price(e.price)}, fee {price(e.fee)}"
+    if forced := execution.forced_by(e.order):
+        return f"{trade}: a {forced} by the venue"
+    return f"{trade}: not an order of the book" if e.order.startswith("external/") else trade
+
+
+def _position(e: accounting.PositionChanged) -> str:
+    held = f"{'long' if e.quantity > 0 else 'short'} {abs(e.quantity):f} at {price(e.average_price)}"
+    realised = f"; realized {signed(e.realised_pnl)} before fees" if e.realised_pnl else ""
+    return f"{e.instrument} is {held if e.quantity else 'flat'}{realised}"
+
+
+def _recalled(e: trades.TradesRecalled) -> str:
+    found = f"Similar trades: {', '.join(f'#{each.number}' for each in e.neighbours) or 'none'}"
+    won = sum(each.return_pct > 0 for each in e.neighbours)
+    judged = "too few to judge by" if e.win_rate is None else f"{won} won, weighted win rate {e.win_rate:g}"
+    return f"{found}; {judged}"
+
+
+def describe_neighbour(e: trades.Neighbour) -> str:
+    """Return how a similar trade ended, and how much it counts."""
+    ended = f"#{e.number} {e.instrument} closed {moment(e.closed_at)} UTC with {percent(e.return_pct)}"
+    return f"{ended}, similarity {e.similarity:.2f}, weight {e.weight:.2f}"
+
+
+def _wanted(e: decisions.PositionWanted) -> str:
+    side = "long" if e.position > 0 else "short" if e.position else "flat"
+    return _with(f"The rule wants {e.instrument} {side}", e.reason)
+
+
+def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), most: int = 5) -> str:
+    """Return the largest weights of a portfolio."""
+    largest = sorted(filter(weights.get, weights), key=lambda name: -abs(weights[name]))
+    listed, more = ", ".join(f"{100 * weights[x]:.4g} % in {x}" for x in largest[:most]), len(largest[most:])
+    kept = f", apart from {len(keeps):,} left as they are" if keeps else ""
+    return f"{listed or 'only cash'}{f', and {more:,} more' if more else ''}{kept}"
+
+
+def _scaled(e: PortfolioScaled) -> str:
+    if e.waits:
+        return f"The increases wait until the reductions have made room under {e.limit}"
+    return f"Risk scaled the {e.of} to {100 * e.scale:.4g} % for {e.limit}" if e.limit else f"The {e.of} fit all limits"
+
+
+_SENTENCES: dict[type[Event], Callable[[Any], str]] = {
+    market.BarClosed: lambda e: f"{e.key} closed at {price(e.close)} (low {price(e.low)}, high {price(e.high)})",
+    market.TradeTicked: lambda e: f"{e.key} traded at {price(e.price)}",
+    market.QuoteTicked: lambda e: f"{e.key} was quoted at {price(e.bid)} / {price(e.ask)}",
+    texts.TweetPosted: lambda e: f"Post by {e.author}: “{e.text}”",
+    texts.NewsPublished: lambda e: f"News from {e.source}: “{e.title}”",
+    decisions.NewsVetted: lambda e: f"A text from {e.source} passed the checks (sentiment {signed(e.sentiment)})",
+    decisions.NewsDiscarded: lambda e: f"A text from {e.source} was dropped: {_words(e.reason)}",
+    decisions.NewsFlagged: lambda e: f"A text from {e.source} was withheld: {_FLAGGED[e.reason]} ({e.claim})",
+    verdicts.QuestionAsked: lambda e: (
+        f"{', '.join(e.models)} {'was' if len(e.models) == 1 else 'were'} asked about {e.instrument}"
+        f" {_TRIGGERS[e.trigger]}" + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
+    ),
+    PassagesRequested: lambda e: f"The documents on {e.key} were searched for: {e.query}",
+    PassagesRetrieved: lambda e: _with(f"Passages found on {e.key}: {len(e.passages)}", e.failure),
+    verdicts.VerdictGiven: _verdict,
+    verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),
+    decisions.ConsensusReached: lambda e: (
+        f"{e.agree} of {e.of} models say {e.action} {e.instrument} ({e.confidence:.2f})"
+        if e.weights is None
+        else f"The weights of {e.agree} of {e.of} models give {describe_weights(e.weights)}"
+    ),
+    decisions.ConsensusFailed: lambda e: (
+        f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]}"
+        + (f" ({', '.join(map(describe_vote, e.votes))})" if e.votes else "")
+    ),
+    decisions.QuestionScreened: lambda e: (
+        f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked"
+        if e.model
+        else f"No model was asked about {e.instrument}: fewer trades are similar than rag.min_similar_trades"
+    ),
+    rollout.CandidateScored: lambda e: (
+        f"{e.model} has {accuracy_of(e.performance)} in {e.performance.outcomes:,} outcomes"
+    ),
+    rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
+    decisions.PositionWanted: _wanted,
+    WeightsWanted: lambda e: f"The portfolio wants {describe_weights(e.weights)}",
+    IncreasesProposed: lambda e: f"Proposal to open or enlarge {len(e.quantities):,} of the portfolio's positions",
+    PortfolioScaled: _scaled,
+    decisions.TradeProposed: _proposal,
+    decisions.TradeApproved: _approval,
+    decisions.StopProposed: lambda e: f"The rule wanted a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
+    decisions.StopApproved: lambda e: f"Risk allowed a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
+    decisions.ScheduleEnded: lambda e: f"The entry in {e.instrument} ended with a quantity of {e.filled:f}: {e.reason}",
+    decisions.TradeRejected: _rejection,
+    decisions.ConfirmationRequested: _confirmation,
+    decisions.BreakerTripped: _breaker,
+    decisions.BreakerReset: lambda e: f"The {_words(e.rule)} breaker was reset ({_words(e.reason)})",
+    lessons.TradesReviewed: lambda e: (
+        f"Reviewed {e.trades:,} closed trades, of which {e.losses:,} lost"
+        + (f"; the next search for lessons needs {e.missing:,} more" if e.missing else "")
+    ),
+    lessons.LossesSearched: lambda e: (
+        f"Of {e.tried:,} conditions and pairs, {e.tested} stood out, and {e.passed} passed the test on later trades"
+    ),
+    lessons.LessonProposed: lambda e: f"Proposal to refuse entries with {name_of(e.conditions)} (p = {e.p_value:.2g})",
+    lessons.LessonApplied: lambda e: f"Lesson {e.lesson} is in force, approved by {e.operator or 'lessons.trust'}",
+    execution.OrderRequested: _order,
+    execution.OrderFilled: _fill,
+    SeriesPublished: lambda e: f"The series {e.name} of {e.key} was {e.reading:g}",
+    FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
+    ActionTaken: lambda e: (
+        f"{e.key} had a {e.action}" + f" of {e.per_share:g}" * bool(e.per_share) + (e.symbol and f" to {e.symbol}")
+    ),
+    ActionApplied: lambda e: f"A {e.action} turned {e.held:f} {e.key} into {e.quantity:f} and {signed(e.cash)} in cash",
+    execution.FundingPaid: lambda e: (
+        f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))}"
+        f" of {e.reason or 'funding'} on {e.currency or e.key}"
+    ),
+    placements.RequestCopied: lambda e: f"The executor keeps a copy of a request for {e.key}",
+    placements.PlacementStarted: lambda e: f"The executor sends a {e.order_type} order for {e.quantity:f} {e.key}",
+    placements.PlacementChanged: lambda e: f"The order at the venue is {e.status}",
+    placements.OtherHoldingChanged: lambda e: f"The owner's own {e.key} changed by {e.quantity:+f} ({e.reason})",
+    execution.ReleaseRequested: lambda e: f"The position in {e.key} is to be written off at {e.price:f}",
+    placements.AccountReconciled: lambda e: f"Book and venue agree on {e.key}",
+    placements.DifferenceFound: lambda e: f"Book and venue differ on {e.key}: {e.text}",
+    execution.PositionAdjusted: lambda e: f"The position in {e.key} changed by {e.quantity:+f} ({_words(e.reason)})",
+    accounting.PositionChanged: _position,
+    trades.TradesRecalled: _recalled,
+    trades.TradeClosed: lambda e: (
+        f"Trade #{e.number}, {e.side} {e.instrument}, ended with {signed(e.pnl)} after costs ({percent(e.return_pct)})"
+    ),
+    accounting.EquityMarked: lambda e: f"Equity is {number(e.equity)}",
+    accounting.PredictionsScored: lambda e: (
+        f"{e.model} was right in {round(e.accuracy * e.predictions):,} of {e.predictions:,} predictions"
+        f" on {e.instrument} ({e.timeframe}, {e.regime})"
+    ),
+    accounting.OutcomeMeasured: lambda e: (
+        f"{e.model} was {'right' if e.correct else 'wrong'} with {e.action}:"
+        f" {e.instrument} moved {percent(e.return_pct)} in {span(e.horizon_ms * NS_PER_MS)}"
+    ),
+    operations.AlertRaised: lambda e: str(e.text),
+}

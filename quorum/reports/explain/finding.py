@@ -1,0 +1,131 @@
+"""Finds events by their contents, in the folder of a run, a cassette or a lake.
+
+Each event is found by a mark, a piece of its canonical line, so that one event can be found without decoding a log of a
+million lines. A mark may also occur elsewhere in a line, so callers must check the events that they get.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+import msgspec
+
+from quorum.schemas.base import E
+from quorum.schemas.codec import UNREADABLE, decode, encode
+from quorum.schemas.errors import ArchiveError, RefusedError, StoreError
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.storage.cassette import SUFFIX, is_cassette, read_cassette
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
+
+Marks = Collection[bytes]
+_INPUTS = frozenset(topic.name for topic in TOPICS if topic.is_input)
+
+
+class Span(NamedTuple):
+    """Time range of a search, from `lo` to `hi` in ns, both included."""
+
+    lo: int
+    hi: int
+
+
+class Finder(Protocol):
+    """A place that contains events."""
+
+    @property
+    def where(self) -> str:
+        """Name of the place in messages."""
+        ...
+
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        """Yield the events of these types, all of one topic, that contain one of the marks, in the order of the place.
+
+        `span` limits their `observed_at` if the place can use it. Raises QuorumError if the place cannot be read.
+        """
+        ...
+
+
+def mark_of(id: str) -> bytes:
+    """Return the mark that is in every line that names this id."""
+    return msgspec.json.encode(id)[1:-1]
+
+
+def id_prefix_mark(id: str) -> bytes:
+    """Return the mark of events whose own id begins with `id`."""
+    return b'"id":"' + mark_of(id)
+
+
+class RunFinder:
+    """The log of a run."""
+
+    def __init__(self, root: Path) -> None:
+        self.where = str(root)
+        self.run = RunDir(root)
+
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        topic = TOPIC_OF[types[0]]
+        return self.run.holding(JOURNAL if topic in _INPUTS else topic, marks, *types)
+
+
+class CassetteFinder:
+    """A cassette: recorded verdicts and the model calls behind them."""
+
+    def __init__(self, root: Path) -> None:
+        """Read the whole cassette. Raises ArchiveError if there is none, or if it is damaged."""
+        self.where = str(root)
+        if not is_cassette(root):
+            raise ArchiveError(f"{root}: not a cassette: it has no *{SUFFIX} file; check the path")
+        self._lines = [(encode(event), event) for _, event in read_cassette(root)]
+
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        for line, event in self._lines:
+            if isinstance(event, types) and any(mark in line for mark in marks):
+                yield event
+
+
+class LakeFinder:
+    """A lake, or any archive with a folder per topic. It finds no texts; those are read through the archive."""
+
+    def __init__(self, where: str) -> None:
+        from quorum.connectors.store.opening import open_store  # noqa: PLC0415 - a bucket's client is slow to load
+
+        self.where = where
+        self._store = open_store(where)
+
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        from quorum.archive.sql.database import lake_database  # noqa: PLC0415 - DuckDB is slow to load
+        from quorum.archive.sql.views import sql_literal  # noqa: PLC0415
+
+        if issubclass(types[0], (TweetPosted, NewsPublished)):
+            return
+        topic = TOPIC_OF[types[0]].replace("-", "_")
+        held = " OR ".join(f"contains(event::VARCHAR, {sql_literal(mark.decode())})" for mark in marks)
+        when = f" AND observed_at BETWEEN {span.lo:d} AND {span.hi:d}" if span else ""
+        query = f"SELECT event::VARCHAR FROM {topic} WHERE ({held}){when} ORDER BY observed_at, id"  # noqa: S608 - quoted
+        with lake_database(self._store, query) as database:
+            for (line,) in database.run(query).rows():
+                try:
+                    event = decode(line.encode())
+                except (*UNREADABLE, RefusedError) as error:
+                    raise StoreError(f"{self.where}: an event of {topic} is damaged: {error}") from None
+                if isinstance(event, types):
+                    yield event
+
+
+class CombinedFinder:
+    """Searches several places in order. An event that is in more than one is found once."""
+
+    def __init__(self, places: Sequence[Finder]) -> None:
+        self.where = " and ".join(place.where for place in places)
+        self._places = places
+
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        found: set[str] = set()
+        for place in self._places:
+            for event in place.find(marks, span, *types):
+                if event.id not in found:
+                    found.add(event.id)
+                    yield event

@@ -1,0 +1,226 @@
+"""Lays out explanations as lines. They contain outside text, so callers must escape them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import msgspec
+
+from quorum.connectors.models.prompts import WITH_RESULTS
+from quorum.display.formats import moment
+from quorum.reports.explain.describe import (
+    describe,
+    describe_check,
+    describe_neighbour,
+    describe_route,
+    describe_vote,
+    describe_weights,
+    one_line,
+)
+from quorum.reports.explain.evidence import Answer, Evidence, Signal
+from quorum.reports.explain.verdict import Call, Cited, Why
+from quorum.reports.explain.why_not import Miss, WhyNot
+from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, PricePart, TextPart, VerdictGiven
+
+INDENT = "  "
+_ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "place", "v")
+
+
+def verdict_lines(why: Why) -> Iterator[str]:
+    """Yield the lines that explain a verdict."""
+    verdict = why.verdict
+    yield from _block(f"verdict {verdict.id}", [*_answer_lines(verdict), *_origin(verdict)])
+    yield from _prompt(why)
+    steps = [(c.started.session, c.started.step, f"call {c.started.attempt}", _call_lines(c)) for c in why.calls]
+    steps += [
+        (each.session, each.step, each.tool, [*_lines(each.arguments), *_block("result:", _lines(each.result))])
+        for each in why.tool_calls
+    ]
+    for _, number, title, lines in sorted(steps, key=lambda step: step[:2]):
+        yield from _block(f"step {number}: {title}" if number else title, lines)
+    if not steps:
+        outside = "not in this log; set --cassette to the folder of recorded calls"
+        offline = "none: an offline voter, which reads the question's fields, not the prompt"
+        yield from _block("calls", [outside if verdict.parameters_sha256 else offline])
+    for cited in why.cited:
+        yield from _block(f"cited {cited.part.cites}", _cited_lines(cited))
+    yield from _block("vote", _vote_lines(why))
+    yield from _block("outcome", _outcome_lines(why))
+    if why.difference:
+        yield f"DIFFERENCE: {why.difference}"
+
+
+def order_lines(evidence: Evidence) -> Iterator[str]:
+    """Yield the lines that explain an order, from the question to the venue's response."""
+    for request in evidence.requests[:1]:
+        cites = dict.fromkeys(part.cites for part in request.prompt if hasattr(part, "cites"))
+        yield from _block(f"question {request.question}", [f"prompt {request.prompt_version}", *cites])
+    for answer in evidence.verdicts:
+        yield from _block(f"verdict {answer.id}", _answer_lines(answer))
+    if evidence.consensus:
+        yield from _block(f"vote {evidence.consensus.id}", _signal_lines(evidence.consensus))
+    for name in ("proposal", "approval", "order"):
+        event = getattr(evidence, name)
+        if event is not None:
+            yield from _block(f"{name} {event.id}", _fields(event))
+    if evidence.recalled:
+        yield from _block(describe(evidence.recalled), list(map(describe_neighbour, evidence.recalled.neighbours)))
+    if evidence.approval and evidence.approval.routes:
+        yield from _block("venues compared", list(map(describe_route, evidence.approval.routes)))
+    if evidence.approval and evidence.approval.checks:
+        yield from _block("checks passed", list(map(describe_check, evidence.approval.checks)))
+    for event in evidence.venue:
+        yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
+
+
+def why_not_lines(found: WhyNot) -> Iterator[str]:
+    """Yield the obstacles at the moment, then the misses before it."""
+    yield f"At {moment(found.at)} UTC (journal entry {found.seq:,}):"
+    for instrument, obstacles in found.instruments.items():
+        yield f"  {instrument}"
+        for each in obstacles:
+            yield f"    {each.stage}: {one_line(each.sentence)}{f' [{each.setting}]' if each.setting else ''}"
+    since = f"since {moment(found.since)} UTC"
+    yield ""
+    yield f"Misses {since}, the nearest first:" if found.misses else f"The log shows no refusal or near vote {since}."
+    for miss in found.misses:
+        yield from _miss_lines(miss)
+    if found.caveats:
+        yield ""
+    yield from (f"Note: {one_line(caveat)}" for caveat in found.caveats)
+
+
+def _miss_lines(miss: Miss) -> Iterator[str]:
+    off = "" if miss.off_pct is None else f", {miss.off_pct:,.1f} % off"
+    yield f"  {moment(miss.at)}{off}{f', and {miss.count - 1:,} more like it' if miss.count > 1 else ''}"
+    yield f"    {one_line(miss.sentence)}"
+    for lack in miss.shortfalls:
+        limit = f"{lack.limit} is {lack.limit_value}" if lack.limit_value else lack.limit
+        facts = ", ".join(filter(None, (limit, lack.value and f"found {lack.value}")))
+        yield "    " + one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
+    yield from (f"      {trade}" for trade in miss.similar)
+
+
+def _block(title: str, lines: list[str]) -> Iterator[str]:
+    yield title
+    yield from (INDENT + line for line in lines)
+
+
+def _answer_lines(verdict: Answer) -> list[str]:
+    """Return the lines of a model's answer."""
+    head = f"{verdict.model} on {verdict.instrument}, {moment(verdict.observed_at)} UTC"
+    if not isinstance(verdict, VerdictGiven):
+        return [head, f"failed: {verdict.reason}", *_lines(verdict.detail)]
+    levels = (("size", verdict.size_hint), ("stop", verdict.stop_price), ("target", verdict.target_price))
+    details = [f"{name} {value:g}" for name, value in levels if value is not None]
+    if verdict.horizon_ms is not None:
+        details.append(f"horizon {verdict.horizon_ms / 60_000:g} min")
+    weights = verdict.weights
+    said = verdict.action if weights is None else describe_weights(weights, verdict.keeps, len(weights))
+    return [
+        head,
+        ", ".join([f"{said} with confidence {verdict.confidence:g}", *details]),
+        *_lines(verdict.reasoning),
+        *(f"factor: {factor}" for factor in verdict.key_factors),
+        *(f"risk: {line}" for line in _lines(verdict.risk_note)),
+    ]
+
+
+def _origin(verdict: Answer) -> list[str]:
+    """Return the lines on the model's version and parameters, and the answer's cost and latency."""
+    version = verdict.model_version if isinstance(verdict, VerdictGiven) else ""
+    return [
+        f"model version {version or '-'}, parameters {verdict.parameters_sha256 or '-'}",
+        _usage_line(verdict),
+        *([f"repeats the recorded verdict {verdict.repeats}, without a call"] if verdict.repeats else []),
+    ]
+
+
+def _usage_line(what: Answer | ModelCallEnded) -> str:
+    tokens = f"tokens {what.prompt_tokens:,} in, {what.reply_tokens:,} out"
+    return f"{tokens}; cost {what.cost_usd:f} USD; latency {what.latency_ms:,} ms"
+
+
+def _prompt(why: Why) -> Iterator[str]:
+    if why.request is None:
+        yield from _block("prompt", [f"the request {why.verdict.cause} was not found"])
+        return
+    yield from _block(
+        f"prompt {why.request.prompt_version}",
+        [f"request {why.request.id}, trigger {why.request.trigger}", f"sha256 {why.request.prompt_sha256}"],
+    )
+    for name, text in (("system", why.system), ("user", why.user)):
+        yield from _block(f"{INDENT}{name}:", [f"{INDENT}{line}" for line in text.split("\n")])
+
+
+def _call_lines(call: Call) -> list[str]:
+    started, ended = call.started, call.ended
+    is_own = (started.session or started.sent) and started.sent != WITH_RESULTS
+    what = "for the question above" if is_own else started.sent or "the prompt above"
+    head = [
+        f"{started.provider} {started.model_id}, {moment(started.observed_at)} UTC",
+        f"parameters {started.parameters_sha256}",
+        f"sent sha256 {started.sent_sha256}: {'is' if call.sent_is_prompt else 'IS NOT'} {what}",
+        *(_block("sent:", _lines(started.sent)) if is_own else ()),
+    ]
+    if ended is None:
+        return [
+            *head,
+            f"no end recorded: the call was cut off and is charged at its worst case, {started.worst_cost_usd:f} USD",
+        ]
+    return [
+        *head,
+        f"{ended.outcome}, model version {ended.model_version or '-'}",
+        _usage_line(ended),
+        *(f"detail: {line}" for line in _lines(ended.detail)),
+        "reply, verbatim:",
+        *(f"{INDENT}{line}" for line in _lines(ended.reply)),
+    ]
+
+
+def _cited_lines(cited: Cited) -> list[str]:
+    at = f"observed {moment(cited.part.observed_at)} UTC"
+    if cited.event is not None:
+        return [f"{type(cited.event).__name__}, {at}", *_fields(cited.event)]
+    if not isinstance(cited.part, PricePart | TextPart):
+        return [f"{at}; the prompt above shows it"]
+    shown = _lines(cited.part.text) if isinstance(cited.part, TextPart) else []
+    return [f"{at}; the event is not in the archive; set --archive to another", *(f"shown: {line}" for line in shown)]
+
+
+def _vote_lines(why: Why) -> list[str]:
+    if why.vote is None:
+        return ["no vote on this question was recorded"]
+    reason = "the model had no vote on this question" if why.request and why.request.shadow else "it came too late"
+    counted = "this verdict was counted" if why.counted else f"this verdict was not counted: {reason}"
+    return [counted, *_signal_lines(why.vote)]
+
+
+def _signal_lines(signal: Signal) -> list[str]:
+    return [describe(signal), *map(describe_vote, signal.votes)]
+
+
+def _outcome_lines(why: Why) -> list[str]:
+    outcome = why.outcome
+    if why.verdict.instrument == PORTFOLIO:
+        return ["none: weights are not scored one by one"]
+    if outcome is None:
+        acts = isinstance(why.verdict, VerdictGiven) and why.verdict.action != "HOLD"
+        return ["not measured: its horizon has not ended" if acts else "none: the verdict predicted no move"]
+    return [describe(outcome)]
+
+
+def _fields(event: msgspec.Struct) -> list[str]:
+    """Return an event's fields, except the envelope and those at their defaults; multi-line texts keep their lines."""
+    left_out = {"id", "observed_at", "routes", "checks", *_ENVELOPE}
+    lines = []
+    for field in msgspec.structs.fields(event):
+        value = getattr(event, field.name)
+        if field.name not in left_out and (field.required or value != field.default):
+            first, *rest = str(value).split("\n")
+            lines += [f"{field.encode_name}: {first}", *(f"{INDENT}{line}" for line in rest)]
+    return lines
+
+
+def _lines(text: str) -> list[str]:
+    return text.split("\n") if text else []

@@ -1,0 +1,506 @@
+"""What to know before quoting a run's figures, as sentences for the console, the summary and the report.
+
+They say why a book will not trade or did not, who made its decisions, and what distorts its result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
+from typing import Any
+
+import msgspec
+
+from quorum.display import formats
+from quorum.connectors.voters import VOTERS
+from quorum.connectors.voters.lexicons import TextVoter
+from quorum.reports.explain.describe import setting_of
+from quorum.reports.measures.answers import Coverage, in_words
+from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
+from quorum.reports.measures.marks import Marks
+from quorum.reports.measures.watch import TradingWatch
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.model import model_of
+from quorum.archive.reader.sources import Archive
+
+NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
+WARM_UP_SHARE = 0.05
+"""Share of a run from which a rule's warm-up distorts its figures."""
+CREDIT_SHARE = 0.01
+"""Share of the starting cash below which a negative balance is fees and slippage of a full-size order, not a loan."""
+SAMPLED_TEXTS = 1_000
+
+
+def of_trading(
+    book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span: tuple[int, int]
+) -> Iterator[str]:
+    """Yield why a run traded nothing, stopped early, or did not follow its rule. `span` is in ns."""
+    start, end = span
+    stop, at = watch.stop(start, end), watch.stopped_at(start, end)
+    if not watch.has_traded:
+        yield why_untraded(book, watch, orders, questions, span)
+    elif stop is not None and at is not None:
+        idle = f" It was idle for the last {_span(end - at)} of {_span(end - start)}." if at < end else ""
+        yield f"The book stopped trading at {stop.at[:16].replace('T', ' ')} UTC: {stop.why}.{idle}"
+    yield from watch.forced_closes(book.currency)
+    yield from watch.unfunded(book, end).values()
+    if not isinstance(book.strategy.rule, str):
+        yield from _of_own_rule(watch, start, end)
+    if book.votes_on_weights or not isinstance(book.strategy.rule, str):
+        yield from _of_entries(book, watch)
+    yield from _of_portfolio(watch)
+    yield from _of_execution(book)
+    yield from _of_trained(book, start)
+    if book.lessons.avoid:
+        yield "If lessons.avoid was learned from trades of this period, the result is too good; judge it on later data."
+    if book.accounts:
+        yield "The limits under `accounts` are not simulated. Live, the executor rejects every entry beyond them."
+
+
+def of_intervals(book: Book) -> Iterator[str]:
+    """Yield a warning if scheduled questions are skipped, or if some midnights have no mark of equity."""
+    every_min, deadline_s = book.analysts.every_min, book.analysts.deadline_s
+    if book.asked and deadline_s > 60 * every_min:
+        yield (
+            f"analysts.deadline_s {deadline_s} is longer than every_min, and a question waits for the last one's"
+            f" deadline, so models are asked only every {-(-deadline_s // (60 * every_min)) * every_min} minutes;"
+            f" use at most {60 * every_min}."
+        )
+    if NS_PER_DAY % (book.mark_every_min * NS_PER_MIN):
+        yield (
+            f"mark_every_min {book.mark_every_min} does not divide a day, which distorts daily returns and the Sharpe"
+            " ratio; use a divisor of 1440."
+        )
+
+
+def of_text_keys(book: Book, archive: Archive) -> Iterator[str]:
+    """Yield a warning if the archive's first texts have keys that the book does not know, such as other companies."""
+    if book.text.keys or not book.asked:
+        return
+    known = {MARKET, *by_text_key(archive.instruments)}
+    if others := {text.key for text in islice(archive.texts(), SAMPLED_TEXTS)} - known:
+        yield (
+            f"texts under keys such as {min(others)!r} name no instrument of this book, so they count for every one;"
+            " list the keys that you want in text.keys."
+        )
+
+
+def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
+    """Yield where a run differs from the weights of its portfolio."""
+    for limit, count in sorted(watch.scaled.items()):
+        yield f"Times that {setting_of(limit)} scaled the portfolio or its purchases down: {count:,}."
+    if watch.scaled["max_net_exposure_pct"]:
+        yield "A hedge counts only once it has filled, so each side grows by at most that limit per bar."
+    if watch.waited:
+        yield (
+            f"Rebalances whose purchases waited for the sales that pay for them: {watch.waited:,}. On bars, the money"
+            " is idle for one bar. If your account may buy first, raise risk.max_exposure_pct."
+        )
+    if watch.unheld:
+        yield (
+            f"Weights that had no position at the next rebalance: {watch.unheld:,}. They were less than a lot, refused,"
+            " voted down, not filled yet or not listed; see weights.csv and `quorum why --at`."
+        )
+
+
+def _of_execution(book: Book) -> Iterator[str]:
+    """Yield what the simulation of the book's execution style assumes."""
+    if book.execution.rests:
+        yield (
+            "Limit entries were last in the queue: without depth, they filled only when the price went through them."
+            " On bars, an order fills only if it rests through a bar's close, and the spread is unknown."
+        )
+    if book.execution.style == "twap":
+        yield "Without depth, orders do not move the market, so a run shows the delay of a TWAP, but not what it saves."
+    if any(each.roll_to for each in book.instruments):
+        yield (
+            "A roll enters the next contract once its exit has filled. On bars, it is out of the market for one bar,"
+            " and a rule's resting orders miss the next one too."
+        )
+    if book.execution.route:
+        yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."
+
+
+def _of_trained(book: Book, start: int) -> Iterator[str]:
+    """Yield a warning for each voter that was trained on data from after the run's start."""
+    for name in book.asked:
+        weights = book.models[name].weights
+        if weights and weights.trained and start <= weights.trained.data_until:
+            yield (
+                f"The model {name!r} was trained on data until {formats.moment(weights.trained.data_until)} UTC, so"
+                " this run looks ahead and its result is too good; judge the model on later data."
+            )
+
+
+def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
+    """Yield where a rule may not have done what its author expects."""
+    if watch.vetoed:
+        yield (
+            f"Entries that a vote canceled after they were sent: {watch.vetoed:,}. In an open market, a real market"
+            " order fills before the models answer; check that their latency is realistic."
+        )
+    if watch.stop_waits:
+        yield f"{watch.stop_waits}."
+    if watch.answered_at - start > WARM_UP_SHARE * (end - start):
+        yield (
+            f"The rule warmed up until {formats.moment(watch.answered_at)} UTC, for {_span(watch.answered_at - start)}"
+            " that count in all figures, buy and hold included; --from leaves them out."
+        )
+
+
+def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
+    """Yield where a run's entries differ from what its rule asked for."""
+    if watch.expired:
+        yield (
+            f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
+            " the rule wanted; see venue.max_volume_pct and risk.max_price_age_s."
+        )
+    if watch.expired_in_part and book.venue.max_volume_pct is not None:
+        yield (
+            f"The book fills at most {book.venue.max_volume_pct:g} % of a bar's volume. If the data counts ticks"
+            " instead of units, as MetaTrader's does, positions are far too small; set venue.max_volume_pct to null."
+        )
+    if watch.not_shorted:
+        yield (
+            f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}. To allow them, set"
+            " `shortable: true` in `instruments`."
+        )
+    if watch.capped:
+        yield f"Entries that risk.max_position_pct kept smaller than the rule wanted: {watch.capped:,}."
+    if watch.cut_at_fill:
+        yield (
+            f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}. For whole fills,"
+            " leave room under risk.max_position_pct and the other limits."
+        )
+    if watch.missed:
+        yield (
+            f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A real"
+            " venue may have filled them, so the result may be too good; use finer data."
+        )
+    if watch.crowded_out:
+        yield (
+            f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}. A position"
+            " counts against it until its exit has filled, and of simultaneous entries the earlier in `instruments` is"
+            " served first."
+        )
+    for reason, count in watch.denied.items() if watch.has_traded else ():
+        yield f"Entries and wider stops that risk refused ({setting_of(reason) or reason}): {count:,}."
+    if (model := model_of(book)) and model.files:
+        yield (
+            f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"
+            " from earlier data. A replay cannot check that."
+        )
+
+
+def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning if the book's averages were not warm at a start that was chosen. A rule's file has its own."""
+    if isinstance(book.strategy.rule, str) and not facts.get("warm_up", {}).get("is_enough", True):
+        yield (
+            f"The archive has too few bars before {formats.moment(start)} UTC, so the averages were still warming up;"
+            " start later, or import earlier data."
+        )
+    if facts.get("is_cut_off"):
+        count = f" {book.features.ema_slow:,}" if isinstance(book.strategy.rule, str) else ""
+        yield (
+            f"The averages start at {formats.moment(start)} UTC, without the archive's earlier bars: the first"
+            f"{count} bars only warm them up."
+        )
+
+
+def of_series(ended: Mapping[str, int]) -> Iterator[str]:
+    """Yield a warning for each series that ends long before the prices, given the time of its last value in ns."""
+    for name, at in ended.items():
+        yield (
+            f"The series {name!r} ends at {formats.moment(at)} UTC, and the book traded on its last value from then on;"
+            " import the rest, or end the run there with --to."
+        )
+
+
+def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning wherever the simulated exchange has had to do without market data."""
+    if avoided := facts.get("avoided_loss"):
+        yield (
+            "Some resting entries ended inside a bar that reached their price, and did not fill. If the price came"
+            f" first, they would have lost {formats.number(avoided)} by those bars' closes; use finer data."
+        )
+    for name, at in facts.get("liquidated_without", {}).items():
+        yield (
+            f"The liquidation at {formats.moment(at)} UTC counts {name} at an older price, because it has no bar then."
+            " If its market was open, the account may have survived; import that bar."
+        )
+    if beyond := facts.get("beyond_depth"):
+        yield (
+            f"Orders that were larger than the recorded depth: {beyond:,}. Their rest waited for later quotes, and may"
+            " have paid too little; import more levels with --depth, or trade less."
+        )
+
+
+def of_lake(facts: Mapping[str, object]) -> Iterator[str]:
+    """Yield how a replay of a lake differs from the live session, and which records both left out."""
+    if facts.get("has_session"):
+        yield (
+            "The lake contains this book's live session, which read its inputs as they arrived and by its own clock, so"
+            " some decisions differ; --engine journal replays the session's own inputs."
+        )
+    if isinstance(difference := facts.get("live"), str):
+        yield difference
+    counts = facts.get("refused")
+    if isinstance(counts, dict):
+        listed = ", ".join(f"{count:,} {reason.replace('_', ' ')}" for reason, count in counts.items())
+        yield f"Lake records left out because the live system refuses them: {listed}."
+
+
+def final_debt(equity: float, currency: str) -> Iterator[str]:
+    """Yield what the account owes at the end, if anything."""
+    if equity < 0:
+        yield f"The account owes {-equity:,.2f} {currency}: its equity ended below zero; {NO_MARGIN_CALL}."
+
+
+def debt_caveats(marks: Marks, currency: str, *, has_margin: bool = False) -> Iterator[str]:
+    """Yield what the account owes at the end, or owed during the run. Contracts on margin are no loan."""
+    lowest, least = int(marks.equity.argmin()), int(marks.cash.argmin())
+    owed, lent = -float(marks.equity[lowest]), -float(marks.cash[least])
+    if marks.equity[-1] < 0:
+        yield from final_debt(float(marks.equity[-1]), currency)
+    elif owed > 0:
+        at = formats.moment(int(marks.times[lowest]))
+        yield f"The account owed {owed:,.2f} {currency} at {at} UTC: its equity was below zero; {NO_MARGIN_CALL}."
+    elif not has_margin and lent > CREDIT_SHARE * marks.equity[0]:
+        at = formats.moment(int(marks.times[least]))
+        yield f"The account owed its broker {lent:,.2f} {currency} at {at} UTC, and paid no interest on it."
+
+
+def _span(ns: int) -> str:
+    return formats.span(ns).replace(formats.NARROW, " ")
+
+
+NO_TRADE = "No trade was made: "
+
+
+def why_untraded(
+    book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span: tuple[int, int]
+) -> str:
+    """Return why a run filled nothing. `questions` is None if the log does not contain them; `span` is in ns."""
+    start, end = span
+    approved = [at for each in watch.holdings.values() for at in each.approved_at]
+    if approved and end - min(approved) < book.features.bar_s * NS_PER_S:
+        return f"{NO_TRADE}the data ended before the first order could fill; replay a longer span."
+    if orders and not isinstance(book.strategy.rule, str):
+        return f"{NO_TRADE}none of {orders:,} orders was filled; check the rule's limit and stop, and the volume."
+    if orders:
+        return (
+            f"{NO_TRADE}none of {orders:,} orders was filled; no bar had the volume for one lot within"
+            " venue.max_volume_pct, or the data ended first."
+        )
+    if watch.refused:
+        return f"{NO_TRADE}{watch.refusals()}{_remedy(limit for _, limit in watch.refused)}."
+    return f"{NO_TRADE}{_why_unasked(book, questions, end - start)}."
+
+
+def _remedy(limits: Iterable[str]) -> str:
+    """Return which settings to change, given the limits that refused entries."""
+    places = [place for limit in limits for place in ("cash" * (limit == "lot_size"), setting_of(limit)) if place]
+    return f"; change {' or '.join(dict.fromkeys(places))}" if places else ""
+
+
+def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> str:
+    """Return why the strategy never proposed a position."""
+    features, strategy = book.features, book.strategy
+    bars = span_ns // (features.bar_s * NS_PER_S)
+    if strategy.rule == "ema_cross" and bars < features.ema_slow:
+        return (
+            f"the run spans only {bars:,} bars, but the slow average needs {features.ema_slow:,};"
+            " replay a longer span or lower features.ema_slow"
+        )
+    if strategy.mode == "advisory":
+        hint = "features" if isinstance(strategy.rule, str) else "its warm-up (`quorum strategy check BOOK.yaml`)"
+        setting = "cash, which must pay for a whole lot," if book.has_portfolio else "instruments.shortable"
+        return f"the rule never signaled a position that the book may take; check {setting} and {hint}"
+    if questions is None:
+        return "the strategy never proposed a position; replay with --log full to see the votes"
+    buys, sells = (questions.consensus.get(action, 0) for action in ("BUY", "SELL"))
+    if not buys and not sells:
+        return _why_no_signal(book, questions)
+    if not buys and not any(instrument.shortable for instrument in book.instruments):
+        return f"all {sells:,} signals were SELL, but instruments.shortable is false"
+    return (
+        f"{buys + sells:,} votes were BUY or SELL, but the rule agreed with none before it expired;"
+        " raise strategy.bias_ttl_min, or set strategy.rule to none"
+    )
+
+
+def _why_no_signal(book: Book, questions: QuestionRecord) -> str:
+    if "weights" in questions.consensus:
+        return "no instrument got a weight from a majority that pays for a lot; see weights.csv, or raise cash"
+    ended = sum(questions.none.values())
+    if not ended and not questions.consensus and not questions.screened:
+        return "the models were never asked; check analysts.every_min"
+    held = questions.consensus.get("HOLD", 0) + questions.screened
+    if held > ended:
+        return f"{held:,} of {held + ended:,} questions ended in HOLD; check consensus.min_confidence"
+    silent = why_silent(book, questions)
+    remedy = "lower consensus.agree or ask other models"
+    if "no text to read" in silent:
+        remedy = "import tweets or news for text.keys, or ask models that read prices"
+    return f"{ended:,} questions ended without a signal{f' because {silent}' if silent else ''}; {remedy}"
+
+
+def why_silent(book: Book, questions: QuestionRecord) -> str:
+    """Return which voters took no side in most questions without a signal, and why; empty if there are none."""
+    ended = sum(questions.none.values())
+    reasons: dict[str, list[str]] = {}
+    for model, counts in questions.silent.items():
+        reason, count = max(counts.items(), key=lambda item: item[1])
+        if 2 * count > ended:
+            reasons.setdefault(_silence(book, model, reason), []).append(model)
+    asked = len(book.analysts.models)
+    return " and ".join(
+        f"{len(models)} of {asked} voters ({', '.join(models)}) {why}" for why, models in reasons.items()
+    )
+
+
+def _silence(book: Book, model: str, reason: str) -> str:
+    if reason != ABSTAINED:
+        return f"gave no answer ({reason.replace('_', ' ')})"
+    kind = book.models[model].kind if model in book.models else ""
+    return "had no text to read" if isinstance(VOTERS.get(kind), TextVoter) else "had no opinion"
+
+
+def decided_by(book: Book, questions: QuestionRecord | None) -> str:
+    """Return one sentence on who decided; empty if the book asks no models. `questions` is None without a full log."""
+    voters, agree, rule = book.analysts.models, book.consensus.agree, book.strategy.rule
+    if not voters:
+        return ""
+    vote = f"the vote of {agree} of {len(voters)} voters"
+    if len(voters) == 1:
+        reads = ", which reads only prices" if book.models[voters[0]].kind == READS_PRICES else ""
+        vote = f"the only voter, {voters[0]}{reads}"
+    name = rule if isinstance(rule, str) else rule.file
+    joined = "with a veto by" if book.strategy.mode == "advisory" else "together with"
+    is_alone = name == "none" or book.votes_on_weights
+    who = f"Decided by {vote}" if is_alone else f"Decided by the rule {name}, {joined} {vote}"
+    if questions is None:
+        return f"{who}."
+    asked = sum(questions.consensus.values()) + sum(questions.none.values()) + questions.screened
+    if book.votes_on_weights:
+        return f"{who}: {questions.consensus.get('weights', 0):,} of {asked:,} questions ended in weights."
+    signals = questions.consensus.get("BUY", 0) + questions.consensus.get("SELL", 0)
+    backers = ", ".join(f"{voter} {questions.backed.get(voter, 0):,}" for voter in voters)
+    backed = f" (backed by {backers})" if signals and len(voters) > 1 else ""
+    return f"{who}: {signals:,} of {asked:,} questions ended in BUY or SELL{backed}."
+
+
+def of_failures(
+    book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
+) -> Iterator[str]:
+    """Yield a caveat for each model that failed or was late, and one if the fallback decided in their place."""
+    covered = msgspec.convert(facts.get("coverage") or {}, dict[str, Coverage])
+    counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
+    failing = {name: count for name, count in counts.items() if count.failed}
+    for name, count in failing.items():
+        reasons = ", ".join(f"{number:,} {in_words(reason)}" for reason, number in sorted(count.failed.items()))
+        detail = f" The first failure: {count.first_failure.rstrip('.')}." if count.first_failure else ""
+        failed = sum(count.failed.values())
+        yield f"The model {name!r} failed {failed:,} of {count.requests:,} questions ({reasons}).{detail}"
+    for name, count in late.items():
+        yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after analysts.deadline_s."
+    fallback = book.consensus.fallback
+    if questions is not None and questions.fallbacks:
+        decided = sum(questions.consensus.values())
+        yield (
+            f"The fallback {fallback!r} decided {questions.fallbacks:,} of {decided:,} votes alone, because other"
+            " voters failed or were late. That part of the result is not theirs."
+        )
+    elif questions is None and fallback and (failing | late).keys() - {fallback}:
+        yield f"The fallback {fallback!r} decided alone where that left no quorum; --log full counts how often."
+
+
+def of_fallback(book: Book) -> dict[str, str]:
+    """Return the caveat, by its kind, of a run that does not count its votes although a fallback may decide them."""
+    fallback = book.consensus.fallback
+    if not fallback or not any(book.models[name].is_outside for name in book.analysts.models):
+        return {}
+    return {
+        "fallback": f"The fallback {fallback!r} decides alone where other voters fail or are late. Only `quorum replay`"
+        " counts how often."
+    }
+
+
+def _counts(models: Mapping[str, ModelRecord] | None, covered: Mapping[str, Coverage]) -> Mapping[str, Coverage]:
+    """Return the counts of the log, which an audit verifies, or without a full log those of the gateway."""
+    if models is None:
+        return covered
+    return {
+        name: Coverage(
+            requests=record.verdicts + sum(record.failed.values()),
+            failed=record.failed,
+            first_failure=covered.get(name, Coverage()).first_failure,
+        )
+        for name, record in models.items()
+    }
+
+
+READS_PRICES = "trend"
+"""The only kind of voter that needs no text, except for a provider's models, which are shown prices and texts."""
+
+
+def cautions(book: Book, archive: Archive, *, has_record: bool, has_past: bool = False) -> Iterator[str]:
+    """Yield each reason why a book will not trade on an archive, with the setting to change.
+
+    `has_record` is true if there are recorded answers, or a cassette for new ones; `has_past`, if earlier data warms
+    the indicators.
+    """
+    if book.strategy.mode == "advisory":
+        if book.strategy.rule == "none":
+            yield "strategy.mode is advisory, which needs a rule, but strategy.rule is none; set it to ema_cross"
+    elif not has_record:
+        yield from _too_few_votes(book, archive)
+    if not has_past:
+        yield from _too_few_bars(book, archive)
+    yield from _too_small(book)
+
+
+def _too_few_votes(book: Book, archive: Archive) -> Iterator[str]:
+    """Yield why no vote can succeed: its models are not asked, or have nothing to read."""
+    asked, needed = book.analysts.models, book.consensus.agree
+    if book.on_unrecorded == "hold":
+        yield "on_unrecorded is hold, but there are no recorded verdicts; pass --verdicts, or set it to ask"
+        return
+    readers = [name for name in asked if book.models[name].kind == READS_PRICES or book.models[name].is_outside]
+    needed = min(2, needed) if book.consensus.weights == "accuracy" else needed
+    if len(readers) >= needed or _shows_texts(book, archive):
+        return
+    able = f"only {', '.join(readers)} can vote" if readers else "none can vote"
+    remedy = f"set consensus.agree to {len(readers)}" if readers else "name a model of kind trend"
+    yield f"{needed} models must agree, but without texts {able}; import texts, or {remedy}"
+
+
+def _shows_texts(book: Book, archive: Archive) -> bool:
+    """Return whether the archive has a text that a question could show."""
+    prompt = book.analysts.prompt
+    is_shown = book.text.max_texts > 0 and (prompt is None or "texts" in prompt.shows)
+    return is_shown and next(archive.texts(), None) is not None
+
+
+def _too_few_bars(book: Book, archive: Archive) -> Iterator[str]:
+    """Yield a caution if the slow average needs more bars than the replay has."""
+    first, last = archive.span
+    bars, needed = (last - first) // (book.features.bar_s * NS_PER_S) + 1, book.features.ema_slow
+    if book.strategy.rule == "ema_cross" and book.strategy.mode != "override" and bars < needed:
+        yield f"there are at most {bars:,} bars, but features.ema_slow needs {needed:,}; replay more, or lower it"
+
+
+def _too_small(book: Book) -> Iterator[str]:
+    """Yield a caution if the limits keep every order below the smallest size that an instrument accepts."""
+    risk, cash = book.risk, float(book.cash)
+    if risk.order_quantity is not None:
+        return
+    largest = cash * min(risk.order_pct, risk.max_position_pct, risk.max_exposure_pct) / 100
+    largest = min(largest, risk.max_order_notional or largest)
+    smallest = min(float(instrument.min_notional) for instrument in book.instruments)
+    if largest < smallest:
+        yield (
+            f"its largest order is worth {largest:,.2f} {book.currency}, but no instrument accepts less than"
+            f" {smallest:,.2f}; raise cash or the limits of `risk`"
+        )

@@ -1,0 +1,327 @@
+"""Standard performance measures of a run, each with its formula, its source and the cases in which it has no value.
+
+Sums are exact (`math.fsum`) and results are rounded to 6 decimals, so every machine prints the same figures. A measure
+without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/metrics.md`.
+"""
+
+from __future__ import annotations
+
+import sys
+from array import array
+from collections.abc import Callable, Sequence
+from itertools import groupby
+from math import fsum, isfinite, nan, sqrt
+from typing import Any, NamedTuple
+
+from quorum.display.formats import Unit
+from quorum.reports.measures.curves import Curve, Drawdown, deepest_drawdown
+from quorum.reports.measures.trades import Activity
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+
+SHORTEST_CAGR_DAYS = 30
+"""Shortest run whose growth is compounded to a year. GIPS would require a full year."""
+MIN_RETURNS = 5
+"""Minimum number of daily returns for an annualized ratio: one week of trading. With two, a ratio can take any
+value."""
+NEGLIGIBLE = 1e-12
+"""Deviations below this share of the largest return are float rounding, not variance."""
+LOG = "the log"
+NO_TRADES, NO_WIN, NO_LOSS = "no round trip was closed", "no round trip made a profit", "no round trip made a loss"
+NO_VARIANCE = f"there are fewer than {MIN_RETURNS} daily returns or no variance, or trading stopped early"
+
+
+class Metric(NamedTuple):
+    """One measure as data, read by the report's tooltips and the reference page."""
+
+    name: str
+    label: str
+    unit: Unit
+    formula: str
+    compute: Callable[[Any], float]
+    """Returns NaN, or divides by zero, if the measure has no value."""
+    null: str = ""
+    """When the measure has no value; empty if it always has one."""
+    source: str = "the convention of trading platforms' reports"
+
+
+def measure(table: Sequence[Metric], sample: Curve | Activity) -> dict[str, float | None]:
+    """Compute every measure of a table, rounded to 6 decimals, or None if it has no value."""
+    return {metric.name: _value(metric, sample) for metric in table}
+
+
+def _value(metric: Metric, sample: Curve | Activity) -> float | None:
+    try:
+        value = metric.compute(sample)
+    except (ZeroDivisionError, OverflowError):  # a ratio on an equity of 1e-200 is too large for a float
+        return None
+    if not isfinite(value):
+        return None
+    return value if isinstance(value, int) else round(value, 6) + 0.0  # + 0.0 turns -0.0 into 0.0
+
+
+def _mean(values: Sequence[float]) -> float:
+    return fsum(values) / len(values)
+
+
+def _deviation(values: Sequence[float]) -> float:
+    """Return the sample standard deviation, or NaN for fewer than `MIN_RETURNS` values or no variance."""
+    if len(values) < MIN_RETURNS:
+        return nan
+    mean = _mean(values)
+    deviation = sqrt(fsum((value - mean) ** 2 for value in values) / (len(values) - 1))
+    return nan if deviation <= NEGLIGIBLE * max(map(abs, values)) else deviation
+
+
+def _growth(curve: Curve) -> float:
+    return float(curve.values[-1]) / float(curve.values[0])
+
+
+def _cagr_pct(curve: Curve) -> float:
+    days = float(curve.times[-1] - curve.times[0]) / NS_PER_DAY
+    if days < SHORTEST_CAGR_DAYS or _growth(curve) <= 0 or curve.is_stopped:
+        return nan
+    return float((_growth(curve) ** (365 / days) - 1) * 100)
+
+
+def _daily_sharpe(curve: Curve) -> float:
+    return _mean(curve.daily) / _deviation(curve.daily)
+
+
+def _sortino(curve: Curve) -> float:
+    if len(curve.daily) < MIN_RETURNS:
+        return nan
+    return _mean(curve.daily) / sqrt(_mean([min(r, 0.0) ** 2 for r in curve.daily])) * sqrt(curve.periods_per_year)
+
+
+def _deepest(curve: Curve) -> Drawdown:
+    return deepest_drawdown(curve.times, curve.values) or Drawdown(0.0, 0, 0, None, 0.0)
+
+
+def _wins(activity: Activity) -> Sequence[float]:
+    return array("d", (net for net in activity.nets if net > 0))
+
+
+def _losses(activity: Activity) -> Sequence[float]:
+    return array("d", (net for net in activity.nets if net < 0))
+
+
+def _longest_losing_streak(activity: Activity) -> int:
+    return max((len(list(streak)) for lost, streak in groupby(net < 0 for net in activity.nets) if lost), default=0)
+
+
+def _turnover(activity: Activity) -> float:
+    mean = _mean(activity.equity.tolist())
+    return activity.traded_notional / 2 / mean if mean > 0 else nan
+
+
+CURVE_METRICS = (
+    Metric(
+        "total_return_pct",
+        "Total return",
+        "%",
+        "last equity / first equity - 1",
+        lambda c: (_growth(c) - 1) * 100,
+        source="Bacon, Practical Portfolio Performance Measurement and Attribution, 2nd ed. 2008",
+    ),
+    Metric(
+        "cagr_pct",
+        "CAGR",
+        "%",
+        "(last equity / first equity)^(365 / days) - 1, days from the first price to the last",
+        _cagr_pct,
+        f"the run is shorter than {SHORTEST_CAGR_DAYS} days, trading stopped early, or equity ended at or below zero",
+        "Bacon 2008",
+    ),
+    Metric(
+        "volatility_pct",
+        "Volatility, annualized",
+        "%",
+        "sd(r) · √P; r the daily returns, sd with n - 1, P their number in a year",
+        lambda c: _deviation(c.daily) * sqrt(c.periods_per_year) * 100,
+        NO_VARIANCE,
+        "Bacon 2008",
+    ),
+    Metric(
+        "sharpe",
+        "Sharpe ratio",
+        "ratio",
+        "mean(r) / sd(r) · √P; the risk-free rate is taken as zero",
+        lambda c: _daily_sharpe(c) * sqrt(c.periods_per_year),
+        NO_VARIANCE,
+        "Sharpe, The Sharpe Ratio, J. of Portfolio Management 21(1), 1994",
+    ),
+    Metric(
+        "sharpe_standard_error",
+        "Sharpe ratio, standard error",
+        "ratio",
+        "√((1 + S²/2) / n) · √P; S the daily Sharpe ratio, n the number of daily returns, taken as independent",
+        lambda c: sqrt((1 + _daily_sharpe(c) ** 2 / 2) / len(c.daily)) * sqrt(c.periods_per_year),
+        NO_VARIANCE,
+        "Lo, The Statistics of Sharpe Ratios, Financial Analysts Journal 58(4), 2002",
+    ),
+    Metric(
+        "sortino",
+        "Sortino ratio",
+        "ratio",
+        "mean(r) / √mean(min(r, 0)²) · √P; the target is zero, the mean is over all days",
+        _sortino,
+        f"{NO_VARIANCE}, or no day made a loss",
+        "Sortino and Price, Performance Measurement in a Downside Risk Framework, J. of Investing 3(3), 1994",
+    ),
+    Metric(
+        "max_drawdown_pct",
+        "Max drawdown",
+        "%",
+        "largest 1 - equity / highest equity before it, over the equity marks",
+        lambda c: _deepest(c).depth * 100,
+        source="Magdon-Ismail and Atiya, Maximum Drawdown, Risk 17(10), 2004",
+    ),
+    Metric(
+        "max_drawdown_days",
+        "Max drawdown, length",
+        "days",
+        "days from the last moment at the peak to the recovery, or to the end of trading",
+        lambda c: _deepest(c).days,
+        source="Bacon 2008 (drawdown duration)",
+    ),
+    Metric(
+        "calmar",
+        "Calmar ratio",
+        "ratio",
+        "CAGR / max drawdown, over the whole run",
+        lambda c: _cagr_pct(c) / (_deepest(c).depth * 100),
+        "there is no CAGR, or equity never fell",
+        "Young, Calmar Ratio: A Smoother Tool, Futures, October 1991 (there over 36 months)",
+    ),
+)
+"""Measures of a `Curve`, computed for the book's equity and for buy and hold."""
+ACTIVITY_METRICS = (
+    Metric("orders", "Orders", "count", "OrderRequested events", lambda a: a.orders, source=LOG),
+    Metric("fills", "Fills", "count", "OrderFilled events that changed a position", lambda a: a.fills, source=LOG),
+    Metric(
+        "trades",
+        "Trades",
+        "count",
+        "closed round trips, flat to flat in one instrument; a reversing fill ends one and starts another",
+        lambda a: len(a.nets),
+        source=LOG,
+    ),
+    Metric(
+        "win_rate_pct",
+        "Win rate",
+        "%",
+        "round trips with a result above zero after fees and funding / all closed round trips",
+        lambda a: len(_wins(a)) / len(a.nets) * 100,
+        NO_TRADES,
+    ),
+    Metric(
+        "profit_factor",
+        "Profit factor",
+        "ratio",
+        "sum of the results above zero / -sum of those below, after fees and funding",
+        lambda a: fsum(_wins(a)) / -fsum(_losses(a)),
+        NO_LOSS,
+    ),
+    Metric(
+        "expectancy",
+        "Expectancy",
+        "money",
+        "mean result of a round trip after fees and funding",
+        lambda a: _mean(a.nets),
+        NO_TRADES,
+        "Vince, Portfolio Management Formulas, 1990 (mathematical expectation)",
+    ),
+    Metric("average_win", "Average win", "money", "mean of the results above zero", lambda a: _mean(_wins(a)), NO_WIN),
+    Metric(
+        "average_loss", "Average loss", "money", "mean of the results below zero", lambda a: _mean(_losses(a)), NO_LOSS
+    ),
+    Metric(
+        "longest_losing_streak",
+        "Longest losing streak",
+        "count",
+        "most round trips in a row with a result below zero, by time of closing and then by instrument",
+        _longest_losing_streak,
+    ),
+    Metric(
+        "average_holding_s",
+        "Average holding time",
+        "s",
+        "mean time from the first fill to the last",
+        lambda a: _mean(a.holding_ns) / NS_PER_S,
+        NO_TRADES,
+    ),
+    Metric(
+        "turnover",
+        "Turnover",
+        "x",
+        "(notional of all fills) / 2 / mean equity up to the end of trading, not annualized",
+        _turnover,
+        "mean equity is not above zero",
+        "Grinold and Kahn, Active Portfolio Management, 2nd ed. 2000, ch. 16",
+    ),
+    Metric(
+        "time_in_market_pct",
+        "Time in market",
+        "%",
+        "time with any position open / time from the first price to the end of trading",
+        lambda a: a.in_market_ns / a.span_ns * 100,
+        "the run has no length",
+    ),
+    Metric(
+        "gross_exposure_pct",
+        "Mean exposure",
+        "%",
+        "mean of the positions' absolute notional / equity, over the equity marks up to the end of trading",
+        lambda a: _mean((a.gross_exposure / a.equity).tolist()) * 100 if (a.equity > 0).all() else nan,
+        "equity fell to zero",
+    ),
+    Metric("fees_paid", "Fees paid", "money", "sum of the fills' fees, rebates deducted", lambda a: a.fees, source=LOG),
+    Metric(
+        "slippage_paid",
+        "Slippage paid",
+        "money",
+        "sum over fills of (fill price - market price) · quantity · multiplier, negated for sales; includes rounding",
+        lambda a: a.slippage,
+        source=LOG,
+    ),
+    Metric(
+        "slippage_bps",
+        "Mean slippage",
+        "bps",
+        "slippage paid / notional of the fills at the market's price · 10,000",
+        lambda a: a.slippage_bps,
+        source=LOG,
+    ),
+    Metric(
+        "stop_cost",
+        "Stop fills against their triggers",
+        "money",
+        "sum over filled stops and stop entries of (trigger - fill price) · quantity · multiplier, negated for buys",
+        lambda a: a.stop_cost,
+        source=LOG,
+    ),
+    Metric(
+        "stop_slippage",
+        "Stop fills, slippage only",
+        "money",
+        "the part that is slippage; the rest is price movement past the trigger",
+        lambda a: a.stop_slippage,
+        source=LOG,
+    ),
+)
+"""Measures of an `Activity`."""
+METRICS = {metric.name: metric for metric in (*CURVE_METRICS, *ACTIVITY_METRICS)}
+
+
+def tables() -> str:
+    """Return the measures as Markdown tables, for `docs/metrics.md`."""
+    lines = []
+    for title, table in (("Equity curve", CURVE_METRICS), ("Trading activity", ACTIVITY_METRICS)):
+        lines += [f"### {title}", "", "| name | unit | formula | source | null when |", "|---|---|---|---|---|"]
+        lines += [f"| `{m.name}` | {m.unit} | {m.formula} | {m.source} | {m.null or 'never'} |" for m in table]
+        lines.append("")
+    return "\n".join(lines)
+
+
+if __name__ == "__main__":
+    sys.stdout.write(tables())

@@ -1,0 +1,56 @@
+"""What fills have paid beyond the market's price, measured from the fills themselves."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from quorum.display import formats
+from quorum.agents.common.money import ZERO, exact
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+
+BPS = 10_000
+NOTABLE_ROUNDING_BPS = 1
+"""Mean cost of rounding to ticks from which it is said beside the result."""
+
+
+class Slippage:
+    """Totals over a run's fills, in the book's currency. A cost is positive."""
+
+    def __init__(self, book: Book) -> None:
+        self._book, self._stated = book, exact(book.venue.slippage_bps) / BPS
+        self._instruments = {each.id: each for each in book.instruments}
+        self.paid = ZERO
+        self.rounding = ZERO
+        """The part of `paid` that comes from rounding simulated fills to a tick."""
+        self.notional = ZERO
+        """What the fills were worth at the market's price."""
+
+    def add(self, fill: OrderFilled, order: OrderRequested, intended: Decimal, size: Decimal) -> Decimal:
+        """Add a fill, and return what it paid. `size` is its value per unit of price.
+
+        A real venue does not report the market's price, so its fills are compared with the `intended` one.
+        """
+        market = intended if fill.market_price is None else fill.market_price
+        paid, notional = (fill.price - market) * (size if fill.side == "buy" else -size), abs(market) * size
+        self.paid += paid
+        self.notional += notional
+        if fill.market_price is not None and self._instruments[fill.key].at(fill.occurred_at).tick_size:
+            self.rounding += paid if order.limit_price else paid - notional * self._stated
+        return paid
+
+    @property
+    def bps(self) -> float:
+        """The mean slippage, weighted by notional; 0 without fills."""
+        return float(self.paid / self.notional * BPS) if self.notional else 0.0
+
+    def caveats(self) -> Iterator[str]:
+        """Yield a warning if the book's tick sizes make its fills notably differ from its slippage."""
+        if abs(self.rounding) * BPS > NOTABLE_ROUNDING_BPS * self.notional:
+            yield (
+                f"Fills paid {formats.number(self.bps)} bps of slippage, although venue.slippage_bps is"
+                f" {self._book.venue.slippage_bps:g}: rounding them to tick_size cost"
+                f" {formats.number(float(self.rounding))} {self._book.currency}. If the prices are adjusted for splits"
+                " or dividends, remove tick_size."
+            )

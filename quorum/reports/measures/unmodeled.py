@@ -1,0 +1,387 @@
+"""Finds what a run's markets do that a replay does not model, and says so for each instrument.
+
+A replay takes a daily bar to last from
+midnight to midnight. Most of that is right for crypto, so most checks apply only to markets that close.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.display import formats
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
+from quorum.agents.common.frame import Floats, Ints
+from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
+from quorum.reports.measures.curves import total_return
+from quorum.reports.measures.watch import Holdings, TradingWatch
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.currencies import money_of
+from quorum.schemas.events.actions import ActionApplied
+
+Noted = Mapping[str, Mapping[str, list[int]]]
+"""What imports have noted, by instrument; see `Report.unmodeled`."""
+HOUR_NS = 60 * NS_PER_MIN
+BORROW_RATE = 0.03
+"""A yearly fee for borrowing, to show the size of what is missing."""
+NOTABLE_SHARE = 0.001
+"""Share of the starting cash from which that fee is worth a caveat in any market."""
+LONGEST_CLOSE_NS = 10 * NS_PER_DAY
+"""No market's holidays last longer."""
+LONG_HOLD_NS = 30 * NS_PER_DAY
+"""Time in a position from which dividends or interest are likely to matter."""
+SPLIT_TOLERANCE = 0.06
+"""How far the ordinary move of a day may take a price from the ratio of a split."""
+LARGEST_USUAL_MOVE = 1.75
+"""Ratio of prices up to which the move of a week or a month is no sign of a split."""
+MAX_NAMED, MAX_LISTED = 3, 20
+_DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
+_NO_PRICES = np.empty(0, np.int64), np.empty(0)
+
+
+class _Market(NamedTuple):
+    """One instrument in a run, with its sampled prices. Times are in ns."""
+
+    book: Book
+    instrument: Instrument
+    calendar: Calendar | None
+    hours: Calendar | None
+    """When `risk.hours` allows entries."""
+    at: Ints
+    prices: Floats
+    holdings: Holdings
+    noted: Mapping[str, list[int]]
+    end: int
+    most_at: Ints
+    """Times of the instrument with the most prices."""
+    actions: Sequence[ActionApplied]
+
+    @property
+    def bar_ns(self) -> int:
+        return self.book.features.bar_s * NS_PER_S
+
+    @property
+    def step_ns(self) -> int:
+        """Time from one sample to the next while the market is open."""
+        return max(self.bar_ns, self.book.mark_every_min * NS_PER_MIN)
+
+    @property
+    def closes(self) -> bool:
+        """Whether the market closes: the book says so, or the prices leave out every Saturday or every Sunday."""
+        if self.calendar or self.hours or self.book.periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
+            return True
+        days = (self.at - 1) // NS_PER_DAY
+        missing = set((np.arange(days[0], min(days[-1], days[0] + 7)) + 3) % 7) - set(np.unique((days + 3) % 7))
+        return self.step_ns <= NS_PER_DAY and not missing.isdisjoint((SATURDAY, SUNDAY))
+
+    @property
+    def has_long_bars(self) -> bool:
+        """Whether the archive itself has bars of a day or more. Otherwise its first day has two samples."""
+        return self.bar_ns >= NS_PER_DAY and bool((np.diff(self.at) > NS_PER_DAY - 2 * HOUR_NS).all())
+
+
+def unmodeled(
+    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
+) -> dict[str, str]:
+    """Return a sentence for each kind of fault that a run has, by the name of its kind."""
+    end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
+    most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
+    found: dict[str, dict[str, str]] = {}
+    prices = total_return(prices, {k: [e for e in own if e.action != "delisting"] for k, own in watch.actions.items()})
+    for instrument, calendar, hours in (
+        zip(book.instruments, calendars(book), entry_hours(book), strict=True) if end else ()
+    ):
+        name = instrument.id
+        at, price = prices.get(name, _NO_PRICES)
+        holdings, actions = watch.holdings[name], watch.actions.get(name, ())
+        market = _Market(
+            book, instrument, calendar, hours, at, price, holdings, noted.get(name, {}), end, most_at, actions
+        )
+        for kind, detail in _faults(market):
+            found.setdefault(kind, {})[name] = detail
+    for kind, name, detail in _of_currencies(book, watch, prices, end) if end else ():
+        found.setdefault(kind, {})[name] = detail
+    return {kind: f"{_listed(found[kind])}: {text}." for kind, text in _CONSEQUENCES.items() if kind in found}
+
+
+_CONSEQUENCES = {
+    "ahead": (
+        "orders inside a daily bar filled at its close, although the market may have closed before them, so this run"
+        " can look ahead; give the instrument its `calendar`"
+    ),
+    "after": (
+        "orders inside the last bar of a session filled at its close, although the market may have closed before them,"
+        " so this run can look ahead; give the instrument its `calendar`"
+    ),
+    "late": "a delay made orders miss the open of a daily bar, and fill at its close; use no latency, or intraday bars",
+    "offset": (
+        "the bars close on other days than those of another instrument, which cuts each return in two and makes"
+        " volatility and Sharpe ratio wrong; import bars with the same dates"
+    ),
+    "split": "the price jumps as in a split, which counted as a gain or a loss; import the corporate actions",
+    "dividends": (
+        "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
+        " the corporate actions"
+    ),
+    "included": "corporate actions were left out, because the prices seem to include them already",
+    "restated": (
+        "dividends were divided by later splits, for which the prices seem adjusted; if the list's amounts are adjusted"
+        " too, remove those splits from it"
+    ),
+    "unchecked": (
+        "the prices cannot show whether they are adjusted for a split, so they were taken as traded; if they are"
+        " adjusted, remove the split and state dividends per share of those prices"
+    ),
+    "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
+    "doubtful": (
+        "the imported file's price or adjusted close contradicts its dividend, which was paid as stated unless either"
+        " shows none; correct the file"
+    ),
+    "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
+    "assumed": (
+        "the prices end, so it was taken as delisted, at its last price; if holders got less, import the delisting with"
+        " its price"
+    ),
+    "carry": "positions earned and paid no dividends or interest; the result is wrong unless the prices include them",
+    "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
+    "below": (
+        "prices were below zero, where positions are valued and closed, but none is opened, no stop follows and no"
+        " voter is asked; unless this is a future, check the data"
+    ),
+    "stuck": (
+        "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
+        " closed; see the volume and venue.max_volume_pct"
+    ),
+    "ended": (
+        "the prices end before the run does, and no delisting was imported; a position keeps its last price and its"
+        " share of the limits, and a rule that compares instruments goes on seeing that price"
+    ),
+    "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
+    "borrowed": (
+        f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost;"
+        " set venue.borrow_pct"
+    ),
+    "rate": "the exchange rate is missing, so entries were refused and amounts kept the last rate; import its prices",
+    "loan": (
+        "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"
+        " their gains only; set venue.interest or swaps"
+    ),
+    "unpriced": (
+        "members of the universe had no prices, so they could not be chosen; if they are the ones that failed, the"
+        " result has survivorship bias; import their prices"
+    ),
+    "untraded": "never traded, although buy and hold has an equal share of the cash in it",
+    "expired": "entries expired while the market was closed; give the instrument its `calendar`",
+    "early": "a position stayed open over an early close; set a `calendar` and strategy.flat_before_close_min",
+    "outside": (
+        "prices outside the calendar's sessions reached the rule, but no order, unless their bar lies partly in one;"
+        " if the market was open, correct `calendars` or the time zone of the import"
+    ),
+    "overnight": "a position stayed open over a close; raise strategy.flat_before_close_min or venue.max_volume_pct",
+    "days": "days and weeks were cut at midnight UTC, inside a session; give the instrument its `calendar`",
+}
+
+
+def _listed(details: Mapping[str, str]) -> str:
+    """Name the instruments, the first few with their details. Of a large universe, count the rest."""
+    names = [f"{name} ({text})" if text and n < MAX_NAMED else name for n, (name, text) in enumerate(details.items())]
+    return ", ".join(names[:MAX_LISTED]) + f" and {len(names) - MAX_LISTED:,} more" * (len(names) > MAX_LISTED)
+
+
+def _faults(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield the kinds of fault of one instrument, each with a detail."""
+    if market.instrument.member:
+        yield from _of_membership(market)
+    elif len(market.book.instruments) > 1 and not market.holdings.since and (why := _why_untraded(market)):
+        yield "untraded", why
+    if not len(market.at):
+        return
+    closes = market.closes
+    yield from _of_prices(market)
+    yield from _of_long_bars(market, closes=closes)
+    if market.instrument.kind == "spot":
+        yield from _of_borrowing(market, closes=closes)
+        yield from _of_actions(market, closes=closes)
+    if market.calendar:
+        yield from _of_calendar(market, market.calendar)
+    elif closes:
+        yield from _of_sessions(market)
+
+
+def _of_currencies(
+    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], end: int
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the pairs whose prices pause, begin late or end early, and the purchases in a borrowed currency."""
+    rates, start = Rates(book), min(int(at[0]) for at, _ in prices.values() if len(at))
+    longest = MAX_RATE_AGE_NS + max(book.features.bar_s * NS_PER_S, book.mark_every_min * NS_PER_MIN)
+    for name in (book.instruments[k].id for k in rates.converted_by):
+        at = np.concatenate(([start], prices.get(name, _NO_PRICES)[0], [end]))
+        if pauses := at[:-1][np.diff(at) > longest].tolist():
+            yield "rate", name, f"after {_days(pauses)}"
+    for k, currency in rates.foreign.items():
+        name = book.instruments[k].id
+        if currency in map(money_of, book.venue.interest) or book.venue.at(name).has_swaps:
+            continue
+        if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
+            yield "loan", name, currency
+
+
+def _of_membership(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield the times at which a member's prices should have begun, and did not."""
+    times = [each * NS_PER_S for each in market.instrument.member_times]
+    for joined, left in zip(times[::2], times[1::2], strict=True):
+        since = max(joined, int(market.most_at[0]))
+        until = min(left, market.end, since + LONGEST_CLOSE_NS + market.step_ns)
+        own, others = (((since < at) & (at <= until)).any() for at in (market.at, market.most_at))
+        if others and not own:
+            yield "unpriced", f"from {_days([since + 1])}"
+
+
+def _why_untraded(market: _Market) -> str:
+    """Return what kept the book from an instrument; empty if it may just not have wanted it."""
+    if not market.instrument.traded:
+        return ""
+    if not len(market.at):
+        return "the archive has no prices of it"
+    if market.holdings.approved_at:
+        return "no order was filled; check its volume"
+    if market.holdings.refused:
+        return f"its entries were refused: {market.holdings.refused.most_common(1)[0][0]}"
+    is_coarse = len(market.at) > 1 and np.diff(market.at).min() >= 2 * market.step_ns
+    return "its prices are further apart than features.bar_s" if is_coarse else ""
+
+
+def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield what the imports have noted, and where prices are missing."""
+    for kind, name in (("dividends", "dividends"), ("negative", "negative prices")):
+        if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
+            yield kind, _days(times)
+    if below := market.at[market.prices < 0].tolist():
+        yield "below", _days(below)
+    for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "assumed", "unapplied"):
+        if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
+            yield kind, _days([at + 1 for at in times])
+    is_listed = all(each.action != "delisting" for each in market.actions)
+    pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
+    usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
+    is_open = holdings.was_held(last + NS_PER_MIN)  # the last bar's fills may come a little after it
+    if is_listed and market.end - last > usual and (is_open or market.instrument.kind != "future"):
+        yield "ended", _days([last]) + ", with a position open" * is_open
+    if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
+        yield "stuck", f"since {_days([holdings.exit_at])}"
+    holes = market.at[:-1][pauses > max(LONGEST_CLOSE_NS, 3 * market.step_ns)].tolist()
+    if held := [each for each in holes if holdings.was_held(each)]:
+        yield "hole", f"after {_days(held)}"
+
+
+def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    """Yield orders that reached the venue while a daily bar was forming, and longer bars that are out of step."""
+    if not market.has_long_bars:
+        return
+    if market.bar_ns > NS_PER_DAY:
+        shared = market.at[(market.most_at[0] < market.at) & (market.at < market.most_at[-1])]
+        is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
+        if 2 * np.count_nonzero(is_in_step) < len(shared):
+            yield "offset", ""
+    if market.calendar:
+        return
+    arrived = np.asarray(market.holdings.approved_at.whole()) + market.book.venue.latency_ms * NS_PER_MS
+    arrived = arrived[arrived < market.at[-1]]
+    following = market.at.searchsorted(arrived, "right")
+    into = arrived - np.maximum(market.at[following] - market.bar_ns, market.at[np.maximum(following - 1, 0)])
+    if closes and (ahead := arrived[into > HOUR_NS].tolist()):
+        yield "ahead", _days(ahead)
+    if late := arrived[(into >= NS_PER_MIN) & (into <= HOUR_NS)].tolist():
+        yield "late", _days(late)
+
+
+def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    owed, is_overnight = 0.0, False
+    for short in (each for each in market.holdings.held if each.cost < 0):
+        until = min(short.until, market.end)
+        owed -= short.cost * (until - short.since)
+        is_overnight |= until // NS_PER_DAY > short.since // NS_PER_DAY
+    fee = BORROW_RATE * (owed * float(market.instrument.multiplier)) / (365 * NS_PER_DAY)
+    fees = market.book.venue.at(market.instrument.id)
+    is_notable = (closes and is_overnight) or fee >= NOTABLE_SHARE * float(market.book.cash)
+    if is_notable and not (fees.borrow_pct or fees.swap_short_pct):
+        yield "borrowed", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
+
+
+def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    """Yield the signs of splits, and long positions about whose dividends the import knew nothing."""
+    moves = market.prices[1:] / market.prices[:-1]
+    ratios = np.maximum(moves, 1 / moves)
+    is_large = ratios > (1 + SPLIT_TOLERANCE if closes else LARGEST_USUAL_MOVE)
+    at, ratios = market.at[1:][is_large], ratios[is_large]
+    nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
+    jumps = at[np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE].tolist()
+    gaps = [each for each in market.noted.get("splits", ()) if market.at[0] < each]
+    for action in market.actions:  # it explains the gap before the next price, and a delisting all later ones
+        following = market.at[market.at > action.observed_at][: None if action.action == "delisting" else 1]
+        explained = range(action.observed_at, int(following.max(initial=0)) + NS_PER_DAY)
+        gaps = [each for each in gaps if each not in explained]
+        jumps = [each for each in jumps if each not in explained or action.action != "delisting"]
+    by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
+    if by_day and (closes or market.bar_ns > NS_PER_DAY):  # weeks and months do not show whether a market closes
+        yield "split", _days(list(by_day.values()))
+    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held) if closes else 0
+    if held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
+        yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
+
+
+@lru_cache(1)
+def _outside(calendar: Calendar, times: bytes) -> list[int]:
+    """Return the times that lie in no session. The instruments of a universe mostly have the same ones."""
+    at = np.frombuffer(times, np.int64)
+    return [*at[at < calendar.opens[calendar.closes.searchsorted(at - LATE_BAR_S * NS_PER_S)]].tolist()]
+
+
+def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str]]:
+    """Yield prices that the calendar rules out, and closes at which a day trader was not flat."""
+    if outside := _outside(calendar, market.at.tobytes()):
+        yield "outside", _days(outside)
+    if market.book.strategy.flat_before_close_min:
+        ends = calendar.day_closes[(market.at[0] < calendar.day_closes) & (calendar.day_closes < market.at[-1])]
+        if held := [each for each in ends.tolist() if market.holdings.was_held(each + LATE_BAR_S * NS_PER_S)]:
+            yield "overnight", _days(held)
+
+
+def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield where the book ignored that the market closes, or when."""
+    at, hours, rule = market.at, market.hours, market.book.strategy.rule
+    expired = np.array([each for each in market.holdings.expired_at if at[0] < each < at[-1]], np.int64)
+    following = at.searchsorted(expired)
+    if closed := expired[at[following] - at[following - 1] > 1.5 * market.step_ns].tolist():
+        yield "expired", _days(closed)
+    if market.has_long_bars:
+        return
+    if hours is None and (after := _in_last_bars(market)):
+        yield "after", _days(after)
+    early = hours.day_closes[hours.day_closes - hours.day_opens < hours.usual_day].tolist() if hours else []
+    if held := [each for each in early if each < market.end and market.holdings.was_held(each)]:
+        yield "early", _days(held)
+    if market.bar_ns >= NS_PER_DAY or (not isinstance(rule, str) and _DAYS_OR_WEEKS.search(rule.source)):
+        days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
+        if any(hours.closes_at(day * NS_PER_DAY) if hours else weekday_of(day) == SUNDAY for day in days):
+            yield "days", ""
+
+
+def _in_last_bars(market: _Market) -> list[int]:
+    """Return the orders that came late in a session's last bar, if bars are so long that it may outlast the session."""
+    if market.bar_ns < HOUR_NS:
+        return []
+    ends = market.at[np.append(np.diff(market.at) > 1.5 * market.bar_ns, True)]
+    sent = np.array([each for each in market.holdings.approved_at if each < ends[-1]], np.int64)
+    return [int(each) for each in sent[ends[ends.searchsorted(sent, "right")] - sent < 0.75 * market.bar_ns]]
+
+
+def _days(times: list[int]) -> str:
+    """Return the day of the first time, and the number of others. Midnight belongs to the day that it ends."""
+    return formats.day(times[0] - 1) + f" and {len(times) - 1:,} more" * (len(times) > 1)

@@ -1,0 +1,154 @@
+"""Compares two finished runs: their metrics, the settings that differ, and what makes the comparison unfair."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from decimal import localcontext
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.agents.common.changes import differences
+from quorum.agents.common.money import CONTEXT
+from quorum.display.formats import parse_iso
+from quorum.reports.explain.evidence import shorten
+from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.metrics import METRICS
+from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError
+from quorum.storage.rundir import SUMMARY, RunDir, open_run
+
+VALUE_CHARS = 100
+
+
+class Finished(NamedTuple):
+    """The book and the summary of a run, as its folder states them. Only an audit proves them."""
+
+    folder: Path
+    book: Book
+    summary: Summary
+
+    @classmethod
+    def read(cls, folder: Path) -> Finished:
+        """Read a run's folder, and run no code from it. Raises ArchiveError if it has no run with metrics."""
+        book, path = open_run(folder).book(), folder / SUMMARY
+        if not path.is_file():
+            raise ArchiveError(
+                f"{folder}: has no {SUMMARY}; only a replay that ended without an error has metrics. If it is a live"
+                f" session, `quorum compare {folder}` alone compares it with its backtest"
+            )
+        try:
+            data = path.read_bytes()
+            if msgspec.json.decode(data, type=Ended).log == "none":
+                raise ArchiveError(f"{folder}: a run without a log has no metrics; replay it without --log none")
+            return cls(folder, book, msgspec.json.decode(data, type=Summary))
+        except (OSError, *UNREADABLE) as error:
+            raise ArchiveError(f"{path}: not a valid summary: {error}") from None
+
+    def results(self) -> Results:
+        """Read and measure the run's log. Raises ArchiveError if it is damaged."""
+        with localcontext(CONTEXT):
+            return read_results(RunDir(self.folder), {"started_at": parse_iso(self.summary.start)})
+
+    def coverage(self) -> dict[str, Coverage]:
+        """Return how each model's questions were answered. Raises ArchiveError if the summary is damaged."""
+        try:
+            return msgspec.convert(self.summary.run.get("coverage", {}), dict[str, Coverage])
+        except msgspec.ValidationError as error:
+            raise ArchiveError(f"{self.folder / SUMMARY}: not a valid summary: {error}") from None
+
+    @property
+    def caveats(self) -> tuple[str, ...]:
+        """What to know before quoting a figure."""
+        partial = ("Partial: the run was interrupted.",) if self.summary.interrupted else ()
+        return (*partial, *self.summary.caveats)
+
+
+class MetricPair(msgspec.Struct, frozen=True):
+    """One metric in both runs. `difference` is b - a, or None if one of them has no value."""
+
+    metric: str
+    a: float | None
+    b: float | None
+    difference: float | None
+
+
+class SettingPair(msgspec.Struct, frozen=True):
+    """A setting that differs, by its path in the book."""
+
+    setting: str
+    a: str
+    b: str
+
+
+class Compared(msgspec.Struct, frozen=True):
+    """Two runs side by side."""
+
+    settings: list[SettingPair]
+    metrics: list[MetricPair]
+    caveats: list[str]
+
+
+def compare(a: Finished, b: Finished) -> Compared:
+    """Return the differences between two runs."""
+    metrics = metric_pairs(METRICS, a.summary.metrics, b.summary.metrics)
+    own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
+    return Compared(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
+
+
+def setting_pairs(a: Book, b: Book) -> list[SettingPair]:
+    """Return the settings that differ between two books."""
+    return [
+        SettingPair(place, shown(in_a), shown(in_b))
+        for place, in_a, in_b in differences(a, b)
+        if place != "archive" and not place.endswith(".source")  # data and code are compared by their digests
+    ]
+
+
+def metric_pairs(names: Iterable[str], a: Values, b: Values) -> list[MetricPair]:
+    """Return these metrics of two results side by side."""
+    found = ((name, a.get(name), b.get(name)) for name in names)
+    return [MetricPair(name, x, y, None if x is None or y is None else round(y - x, 6)) for name, x, y in found]
+
+
+def shown(value: object) -> str:
+    """Return the value of a setting or a field as short text."""
+    if value is None:
+        return "not set"
+    if isinstance(value, dict) and tuple(value) == Code.__struct_fields__:
+        return f"{value['file']} ({value['sha256']!s:.8})"
+    return shorten(msgspec.json.encode(value).decode() if isinstance(value, dict | tuple) else str(value), VALUE_CHARS)
+
+
+def unanswered(run: Finished) -> Iterator[str]:
+    """Yield a sentence for each model that lacked answers."""
+    for model, count in run.coverage().items():
+        if count.unanswered:
+            yield (
+                f"{model} has no answer to {count.unanswered:,} of {count.requests:,} questions and did not vote on"
+                " them, which may explain a difference; `quorum models record` asks it."
+            )
+
+
+def _unlike(a: Summary, b: Summary) -> Iterator[str]:
+    if (a.start, a.end) != (b.start, b.end):
+        yield f"The periods differ: A covers {a.start} to {a.end}, and B {b.start} to {b.end}."
+    elif input_digests(a) != input_digests(b):
+        yield "The runs read different files, so the data may explain a difference."
+    for name in (name for name, run in (("A", a), ("B", b)) if run.stopped):
+        yield f"The ratios, durations and time in the market of {name} cover only the time until it stopped trading."
+    if (a.start_equity, a.currency) != (b.start_equity, b.currency):
+        yield (
+            f"A starts with {a.start_equity:,.2f} {a.currency} and B with {b.start_equity:,.2f} {b.currency}:"
+            " compare percentages, not amounts."
+        )
+
+
+def input_digests(summary: Summary) -> list[object]:
+    """Return the digests of the files that a run read, wherever they were stored."""
+    inputs = summary.run.get("archive")
+    return [each.get("sha256") for each in inputs if isinstance(each, dict)] if isinstance(inputs, list) else []

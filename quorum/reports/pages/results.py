@@ -1,0 +1,235 @@
+"""Reads and measures a finished run, for `summary.json` and the report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+
+from quorum.agents.common.frame import Floats
+from quorum.display.formats import iso, parse_iso
+from quorum.reports.measures import caveats
+from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
+from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
+from quorum.reports.measures.marks import Marks, Priced, curve_of
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
+from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.tally import Tally
+from quorum.reports.measures.trades import Bookings, Fill, Trading
+from quorum.reports.measures.unmodeled import unmodeled
+from quorum.reports.measures.watch import Actions, Derivatives, Stop, TradingWatch
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.storage.log import JOURNAL, LogMode, NoLog
+from quorum.storage.rundir import Prices, RunDir
+from quorum.storage.trials import Trial, trial_of
+
+Values = dict[str, float | None]
+NO_EVENT = "the run read no events, so there is nothing to report"
+
+
+class DrawdownSpan(msgspec.Struct):
+    """Times of the deepest drawdown. `recovered_at` is null if the run ended below its peak."""
+
+    peak_at: str
+    trough_at: str
+    recovered_at: str | None
+
+
+class Ended(msgspec.Struct, kw_only=True):
+    """The part of `summary.json` that every run has, with or without a log."""
+
+    book: str
+    currency: str
+    instruments: tuple[str, ...]
+    start: str
+    end: str
+    days: float
+    interrupted: bool
+    """Whether the run was stopped before its end. If so, all figures cover only the part that ran."""
+    log: LogMode
+    """How much of the log was kept. Only a full log can be audited."""
+    log_sha256: str
+    """Empty if no log was kept."""
+    start_equity: float
+    end_equity: float
+    pessimistic_return_pct: float | None = None
+    """Total return of the same trades at pessimistic prices; null if no bar left the price of a fill in doubt."""
+    decided_by: str = ""
+    """Who made the decisions, in one sentence; empty if the book asks no models."""
+    caveats: tuple[str, ...] = ()
+    """What to know before quoting a figure: why trading stopped or never began, what the account owes."""
+    stopped: Stop | None = None
+    """Null if the book could trade to the end, or never traded."""
+    overnight: dict[str, float] | msgspec.UnsetType = msgspec.UNSET
+    """Paid for `borrowing`, `swap` and `interest`; negative if received."""
+    derivatives: Derivatives | msgspec.UnsetType = msgspec.UNSET
+    """Left out if the book trades only spot."""
+    corporate_actions: Actions | msgspec.UnsetType = msgspec.UNSET
+    """Left out if none met a position."""
+
+
+class Unlogged(Ended, kw_only=True):
+    """Contents of `summary.json` for a run that kept no log: what the host knew at its end."""
+
+    orders: int
+    fills: int
+    run: dict[str, object]
+    timing: dict[str, object]
+
+
+class Summary(Ended, kw_only=True):
+    """Contents of `summary.json`. Everything except `timing` follows from the log and the archive.
+
+    `models`, `questions` and `texts` are null if only decisions were logged.
+    """
+
+    open_trades: int
+    """Round trips that are still open; the measures of trades leave them out."""
+    metrics: Values
+    buy_and_hold: Values
+    max_drawdown: DrawdownSpan | None
+    models: dict[str, ModelRecord] | None
+    questions: QuestionRecord | None
+    texts: TextRecord | None
+    risk: RiskRecord
+    run: dict[str, object]
+    """The host's facts about the run: inputs, events, versions."""
+    timing: dict[str, object]
+    """Facts that depend on the machine and on when the run took place."""
+
+
+class Results(NamedTuple):
+    """Everything that the report is made from."""
+
+    run: RunDir
+    book: Book
+    prices: Prices
+    marks: Marks
+    held: Floats
+    """Value of buy and hold at the marks."""
+    curve: Curve
+    bookings: Bookings
+    trading: Trading
+    decisions: Decisions
+    outcomes: Outcomes
+    summary: Summary
+
+    def fills(self) -> Iterator[Fill]:
+        """Return the fills and payouts of shares by time. Read them in the decimal context of the accounts."""
+        return self.trading.valued(self.bookings, self.prices)
+
+
+def read_results(
+    run: RunDir, facts: dict[str, object], prices: Prices | None = None, tally: Tally | None = None
+) -> Results:
+    """Read and measure a run.
+
+    For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
+    """
+    tally, prices, facts = tally or Tally.read(run), prices or run.prices(), dict(facts)
+    book, watch, trading, priced = tally.book, tally.watch, tally.trading, priced_of(prices)
+    first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
+    if not isinstance(first, int):
+        raise ArchiveError(f"{run.root}: {NO_EVENT}")
+    marks = tally.marking.marks(book, first, priced, {name: float(each[-1]) for name, (_, each) in prices.items()})
+    start, end = int(marks.times[0]), int(marks.times[-1])
+    stopped_at = watch.stopped_at(start, end)
+    held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
+    curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
+    decisions = tally.decisions.complete(tally.outcomes.calibrations())
+    votes = decisions if run.log_mode() == "full" else None
+    orders, traded_to = tally.orders, int(curve.times[-1])
+    traded = marks.times <= traded_to
+    activity = trading.activity(marks.equity[traded], marks.gross_exposure[traded], orders, start, traded_to)
+    is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
+    debts = caveats.debt_caveats(marks, book.currency, has_margin=is_financed)
+    fall = deepest_drawdown(curve.times, curve.values)
+    summary = Summary(
+        **_ended(book, watch, prices, (start, end), orders, votes, facts, (*debts, *trading.slippage.caveats())),
+        pessimistic_return_pct=_pessimistic(book, float(marks.equity[-1]), facts),
+        log=run.log_mode(),
+        end_equity=float(marks.equity[-1]),
+        open_trades=len(trading.open()),
+        metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
+        buy_and_hold=measure(CURVE_METRICS, curve_of(book, priced, marks.times, held)),
+        max_drawdown=fall
+        and DrawdownSpan(iso(fall.peak_at), iso(fall.trough_at), iso(fall.recovered_at) if fall.recovered_at else None),
+        models=votes.models if votes else None,
+        questions=votes.questions if votes else None,
+        texts=votes.texts if votes else None,
+        risk=decisions.risk,
+    )
+    return Results(run, book, prices, marks, held, curve, tally.bookings, trading, decisions, tally.outcomes, summary)
+
+
+def unlogged(
+    book: Book, log: NoLog, watch: TradingWatch, prices: Prices, end: int, equity: float, facts: dict[str, object]
+) -> Unlogged:
+    """Return the summary of a run without a log, which ended at `end` with this equity."""
+    orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
+    fields = _ended(book, watch, prices, span, orders, None, facts, caveats.final_debt(equity, book.currency))
+    fields["pessimistic_return_pct"] = _pessimistic(book, equity, facts)
+    return Unlogged(**fields, log="none", end_equity=equity, orders=orders, fills=log.counts[OrderFilled])
+
+
+def _pessimistic(book: Book, equity: float, facts: dict[str, Any]) -> float | None:
+    doubt = facts.get("fill_doubt")
+    return round(((equity - doubt) / float(book.cash) - 1) * 100, 6) if doubt else None
+
+
+def _ended(
+    book: Book,
+    watch: TradingWatch,
+    prices: Prices,
+    span: tuple[int, int],
+    orders: int,
+    votes: Decisions | None,
+    facts: dict[str, Any],
+    first_caveats: Iterable[str],
+) -> dict[str, Any]:
+    """Return the fields of a summary that need no log. `votes` is None unless the log has them."""
+    (start, end), (questions, models) = span, (votes.questions, votes.models) if votes else (None, None)
+    return {
+        "book": book.name,
+        "currency": book.currency,
+        "instruments": tuple(instrument.id for instrument in book.instruments),
+        "start": iso(start),
+        "end": iso(end),
+        "days": round((end - start) / NS_PER_DAY, 6),
+        "interrupted": bool(facts.get("interrupted")),
+        "log_sha256": facts.get("log_sha256", ""),
+        "start_equity": float(book.cash),
+        "decided_by": caveats.decided_by(book, questions),
+        "caveats": (
+            *first_caveats,
+            *caveats.of_trading(book, watch, orders, questions, span),
+            *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
+            *caveats.of_failures(book, questions, models, facts),
+            *caveats.cold_start(book, start, facts),
+            *caveats.of_lake(facts),
+            *caveats.of_series(facts.get("ended_series", {})),
+            *caveats.of_exchange(facts),
+        ),
+        "stopped": watch.stop(start, end),
+        "overnight": watch.overnight or msgspec.UNSET,
+        "corporate_actions": watch.corporate_actions(),
+        "derivatives": watch.derivatives(book),
+        "run": {name: fact for name, fact in facts.items() if name not in ("interrupted", "log_sha256", "timing")},
+        "timing": dict(sorted(facts.get("timing", {}).items())),
+    }
+
+
+def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
+    """Return a run's entry in the log of trials."""
+    fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
+    return trial_of(book, parse_iso(summary.start), parse_iso(summary.end), fills, summary.end_equity)
+
+
+def priced_of(prices: Prices) -> Priced:
+    """Return when prices were available."""
+    return Priced.at([at for at, _ in prices.values() if len(at)])

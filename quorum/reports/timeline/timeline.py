@@ -1,0 +1,364 @@
+"""The events of one book in log order, indexed by id and type, with checkpoints of its state.
+
+Events may be added in any order and more than once, as they arrive from several topics.
+"""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left, bisect_right, insort
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from itertools import chain
+from operator import attrgetter, itemgetter
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.snapshot import NEVER
+from quorum.runtime.thread_priority import give_way
+from quorum.reports.candles import Curve
+from quorum.reports.projection import Projection
+from quorum.reports.state import BookState
+from quorum.reports.timeline.market import Market
+from quorum.reports.timeline.valuation import Valuation, decoded_book
+from quorum.schemas.base import NS_PER_S, E, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.control import ClockTicked, Command
+from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.predictions import PositionPredicted
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import (
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
+from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS
+
+if TYPE_CHECKING:
+    from quorum.reports.timeline.shelf import Shelf
+
+CHECKPOINT_EVENTS = 256
+"""Number of events between checkpoints, and so the most that `state_at` applies."""
+RECENT_HEADS = 16
+BULKY = (
+    *(TweetPosted, NewsPublished, NewsVetted, NewsDiscarded, NewsFlagged),
+    *(QuestionAsked, VerdictGiven, VerdictFailed, PositionPredicted, PassagesRequested, PassagesRetrieved),
+)
+"""Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
+OLD_PERIODS = 2_000
+"""Number of equal periods whose lowest and highest equity stay in memory once the marks are on the shelf."""
+_FLOW = ("books", "portfolio", "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "alerts")
+_STAGE = {kind: _FLOW.index(topic) + 1 if topic in DERIVED_TOPICS else 0 for kind, topic in TOPIC_OF.items()}
+_BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "actions", "series", "news", "tweets")
+"""Ids are unique within a topic only. A tweet that claims the id of an order must not be taken for it."""
+seq_of = attrgetter("seq")
+
+
+def log_order(event: Event) -> tuple[int, int]:
+    """Return the sort key of an event: its journal entry first, then the entry's results along the flow."""
+    return event.seq, _STAGE[type(event)]
+
+
+def _extended(curve: Curve, marks: Sequence[EquityMarked]) -> Curve:
+    times = np.append(curve[0], np.array([x.observed_at for x in marks], np.int64))
+    order = times.argsort(kind="stable")
+    return times[order], np.append(curve[1], [float(x.equity) for x in marks])[order]
+
+
+def _thinned(curve: Curve) -> Curve:
+    """Reduce a long curve to its ends and each period's extremes, so that later drawdowns stay the same."""
+    times, equity = curve
+    if len(times) <= 4 * OLD_PERIODS:
+        return curve
+    periods = (times - times[0]) // ((times[-1] - times[0]) // OLD_PERIODS + 1)
+    order, firsts = np.lexsort((equity, periods)), np.flatnonzero(np.diff(periods, prepend=-1))
+    kept = np.unique(np.hstack([0, order[firsts], order[firsts - 1], len(times) - 1]))
+    return times[kept], equity[kept]
+
+
+class Timeline:
+    """One book's log. Not safe for use by several threads at once."""
+
+    def __init__(self, book: Book, shelf: Shelf | None = None) -> None:
+        """Start empty, with the book's first settings. `forget_before` moves old decisions to the shelf."""
+        self.book = self._first_book = book
+        """The newest settings."""
+        self.events: list[Event] = []
+        """All events except market data, clock ticks and those on the shelf."""
+        self.market = Market()
+        self.first_seq = 1
+        self.last_seq = 0
+        """Last journal entry that the desk has processed. Whoever fills the timeline sets it."""
+        self.warm_at = 0
+        """When the book had, or will have, the bars that its rule needs, in ns; 0 if unknown."""
+        self.locked: tuple[str, ...] = ()
+        """The instruments that a live desk has last reported as locked."""
+        self.began_warm = True
+        """Whether the book's indicators may have seen prices from before the loaded log."""
+        self.buy_and_hold: Curve | None = None
+        """Known for a completed run."""
+        self._old_marks: Curve = np.empty(0, np.int64), np.empty(0)
+        self._marks, self._marks_version = self._old_marks, 0
+        self.has_votes = True
+        """False if the log omits questions, votes and the answers of the book's rule."""
+        self.is_sampled = False
+        """True if `market` has only samples of the prices, or only estimates of their journal positions."""
+        self.has_all_prices = True
+        self.caveats: list[str] = []
+        self.changes = Counter[type[Event]]()
+        """Grows whenever events of a type are added or forgotten."""
+        self._shelf, self._shelved_before = shelf, 0
+        self._by_id: dict[str, dict[str, Event]] = defaultdict(dict)
+        self._by_type: dict[type[Event], list[Any]] = defaultdict(list)
+        self._answers: dict[str, list[OrderAnswer]] = {}
+        self._refused: set[str] = set()
+        self._clock_seqs, self._clock_times = array("q"), array("q")
+        self._checkpoints = [(0, Valuation(book, self.market))]
+        self._heads: deque[tuple[int, Valuation]] = deque(maxlen=RECENT_HEADS)
+        """Checkpoints at the latest values of `last_seq`, which every open page of a live book asks for."""
+        self._last_state: tuple[tuple[int, int, int], BookState] | None = None
+        """A page asks for one moment in several requests."""
+
+    def add(self, events: Iterable[Event]) -> None:
+        """Add events other than market data. Clock ticks must come in order."""
+        for event in sorted(events, key=log_order):
+            if type(event) is ClockTicked:
+                self._clock_seqs.append(event.seq)
+                self._clock_times.append(event.observed_at)
+            elif self.get(event.id, (TOPIC_OF[type(event)],)) is None:
+                self._insert(event)
+
+    def _insert(self, event: Event) -> None:
+        self._by_id[TOPIC_OF[type(event)]][event.id] = event
+        for events in (self.events, self._by_type[type(event)]):
+            if events and event.seq <= events[-1].seq and log_order(event) < log_order(events[-1]):
+                insort(events, event, key=log_order)
+            else:
+                events.append(event)
+        if isinstance(event, OrderAnswer):
+            insort(self._answers.setdefault(event.order, []), event, key=seq_of)
+        elif isinstance(event, AlertRaised) and event.refuses:
+            self._refused.add(f"{event.seq}/{event.refuses}")
+        elif isinstance(event, BookChanged):
+            self.book = decoded_book(self._by_type[BookChanged][-1].settings)
+        self._drop_checkpoints(event.seq)
+        self.changes[type(event)] += 1
+
+    def add_market(self, frame: Frame, seqs: Ints) -> None:
+        """Append market data with its journal positions."""
+        self.market.extend(frame, seqs, self.book.features.bar_s * NS_PER_S)
+        self._drop_checkpoints(seqs.item(0))
+        while self._heads and self.time_at(self._heads[-1][0]) >= self.time_at(seqs.item(0)):
+            self._heads.pop()  # prices of the same instant count together for the highest equity
+
+    def _drop_checkpoints(self, seq: int) -> None:
+        self._last_state = None
+        while len(self._checkpoints) > 1 and self._checkpoints[-1][0] >= seq:
+            self._checkpoints.pop()
+        while self._heads and self._heads[-1][0] >= seq:
+            self._heads.pop()
+
+    def forget_before(self, seq: int) -> None:
+        """Free the market data and bulky events before a journal entry, and shelve the rest. Later states stay."""
+        first = self._project(seq)
+        first.state(seq, self.time_at(seq), self._clock_at(seq))
+        self._checkpoints, self.first_seq, self._last_state = [(seq, first)], seq, None
+        self._heads.clear()
+        self.market.forget_before(seq)
+        old = bisect_left(self._clock_seqs, seq)
+        del self._clock_seqs[:old], self._clock_times[:old]
+        old = bisect_left(self.events, seq, key=seq_of)
+        kept, kinds = [event for event in self.events[:old] if type(event) not in BULKY], list[type[Event]](BULKY)
+        if self._shelf and self._shelf.put(kept):
+            self._old_marks = _thinned(_extended(self._old_marks, [x for x in kept if isinstance(x, EquityMarked)]))
+            kept, kinds, self._shelved_before = [], [kind for kind in self._by_type if kind is not BookChanged], seq
+            answers = ((order, [each for each in found if each.seq >= seq]) for order, found in self._answers.items())
+            self._answers = {order: later for order, later in answers if later}
+        self.events[:old] = kept
+        for kind in kinds:
+            old = bisect_left(self._by_type[kind], seq, key=seq_of)
+            for event in self._by_type[kind][:old]:
+                del self._by_id[TOPIC_OF[kind]][event.id]
+            del self._by_type[kind][:old]
+        self.changes.update(BULKY)
+
+    # Events
+
+    def get(self, id: str, topics: Iterable[str] = _BY_TRUST) -> Event | None:
+        """Return the event with an id, from the first of the topics that has one."""
+        give_way()
+        for topic in topics:
+            if found := self._by_id[topic].get(id) or (self._shelf and self._shelf.get(id, topic)):
+                return found
+        return None
+
+    def _shelved(self, first: int, last: int, kind: type[E], count: int | None = None) -> list[E]:
+        if self._shelf is None or first >= self._shelved_before or kind is BookChanged:
+            return []
+        return self._shelf.between(first, min(last, self._shelved_before), kind, count)
+
+    def at(self, seq: int, id: str) -> Event | None:
+        """Return an event of one journal entry. Ids of market events are not kept, so the entry's gets this one."""
+        if found := next((event for event in reversed(self.between(seq, seq, Event)) if event.id == id), None):
+            return found
+        for prices in () if self.is_sampled else self.market.values():
+            if (row := prices.row_at(seq)) >= 0 and prices.seqs[row] == seq:
+                return replace(prices.event(row, self.book.name), id=id)
+        return None
+
+    def of(self, *types: type[E]) -> list[E]:
+        """Return a new list of the events of these types, in log order."""
+        events = list(chain.from_iterable(self.between(0, NEVER, kind) for kind in types))
+        return events if len(types) == 1 else sorted(events, key=log_order)
+
+    def between(self, first: int, last: int, kind: type[E]) -> list[E]:
+        """Return the events of a type, or all for `Event`, from one journal entry to another, both included."""
+        events: list[Any] = self.events if kind is Event else self._by_type[kind]
+        found = events[bisect_left(events, first, key=seq_of) : bisect_right(events, last, key=seq_of)]
+        return sorted(older + found, key=log_order) if (older := self._shelved(first, last, kind)) else found
+
+    def up_to(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
+        """Return the last `count` events of these types up to a journal entry."""
+        found: list[E] = []
+        for kind in types:
+            give_way()
+            end = bisect_right(self._by_type[kind], seq, key=seq_of)
+            newest = self._by_type[kind][max(0, end - count) : end]
+            found += self._shelved(newest[0].seq if end >= count > 0 else 0, seq, kind, -count) + newest
+        return sorted(found, key=log_order)[-count:]
+
+    def after(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
+        """Return the first `count` events of these types after a journal entry."""
+        found: list[E] = []
+        for kind in types:
+            start = bisect_right(self._by_type[kind], seq, key=seq_of)
+            found += self._shelved(seq + 1, NEVER, kind, count) + self._by_type[kind][start : start + count]
+        return sorted((event for event in found if event.seq <= self.last_seq), key=log_order)[:count]
+
+    def answers_to(self, order: str) -> Sequence[OrderAnswer]:
+        """Return the venue's answers to an order."""
+        return [*(self._shelf.answers_to(order) if self._shelf else ()), *self._answers.get(order, ())]
+
+    def is_refused(self, event: Event) -> bool:
+        """Return whether an event is a command that the book refused."""
+        return isinstance(event, Command) and f"{event.seq}/{event.id}" in self._refused
+
+    # Time
+
+    @property
+    def now(self) -> int:
+        """When the last processed entry was observed, in ns."""
+        return self.time_at(self.last_seq)
+
+    def time_at(self, seq: int) -> int:
+        """Return when a journal entry was observed, in ns."""
+        times = [self.market.time_at(seq)]
+        if events := bisect_right(self.events, seq, key=seq_of):
+            times.append(self.events[events - 1].observed_at)
+        elif seq < self.first_seq:
+            times += (each.observed_at for each in self._shelved(0, seq, Event, -1))
+        return max([self._clock_at(seq), *times])
+
+    @property
+    def priced(self) -> tuple[int, int]:
+        """When the loaded log has its first and its last price, in ns. Texts and the clock may lie far outside."""
+        start, held = self.time_at(min(self.first_seq, self.last_seq)), self.market.values()
+        first = min((each.times.item(0) for each in held), default=start)
+        last = max((each.times.item(-1) for each in held), default=self.now)
+        return max(start, first), max(start, last)
+
+    def _clock_at(self, seq: int) -> int:
+        ticks = bisect_right(self._clock_seqs, seq)
+        return self._clock_times[ticks - 1] if ticks else 0
+
+    def seq_at(self, at: int) -> int:
+        """Return the last journal entry observed up to a time, or the first entry if there is none."""
+        seqs = range(self.first_seq, self.last_seq + 1)
+        return self.first_seq + max(0, bisect_right(seqs, at, key=self.time_at) - 1)
+
+    # State
+
+    def state_at(self, seq: int) -> BookState:
+        """Return the book's state after a journal entry."""
+        moment, last = (seq, self.time_at(seq), self._clock_at(seq)), self._last_state
+        if last is None or last[0] != moment:
+            last = self._last_state = moment, self._project(seq).state(*moment)
+        return last[1]
+
+    def orders_at(self, seq: int) -> list[OrderRequested]:
+        """Return the orders that were working after a journal entry, as they were requested."""
+        return [each for id in self._unvalued(seq).orders if isinstance(each := self.get(id), OrderRequested)]
+
+    def held_at(self, seq: int) -> dict[str, Decimal]:
+        """Return the quantity of each open position after a journal entry."""
+        return {name: each.quantity for name, each in self._unvalued(seq).positions.items()}
+
+    def _unvalued(self, seq: int) -> Projection:
+        """Return orders and positions after a journal entry. Following the highest equity would take far longer."""
+        done, checkpoint = self._checkpoints[max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)]
+        projection = checkpoint.projection()
+        for event in self.between(done + 1, seq, Event):
+            give_way()
+            if not self.is_refused(event):
+                projection.apply(event)
+        return projection
+
+    def equity(self) -> Curve:
+        """Return the equity at the start, at each mark, and now. Many marks on the shelf are thinned."""
+        if (version := self.changes[EquityMarked]) != self._marks_version:
+            self._marks, self._marks_version = _extended(self._old_marks, self._by_type[EquityMarked]), version
+        (times, equity), cash = self._marks, self.book_at(1).cash
+        last = self._project(self.last_seq).equity(self.last_seq)
+        return np.hstack([0, times, times.max(initial=self.now)]), np.hstack([float(cash), equity, float(last)])
+
+    def capital(self, times: Ints) -> Floats:
+        """Return the factor by which deposits and withdrawals have scaled equity, at the times of `equity`."""
+        factors = np.ones(len(times))
+        for change in self.between(2, self.last_seq, BookChanged):
+            paid = float(self.book_at(change.seq).cash) - float(self.book_at(change.seq - 1).cash)
+            if paid and (after := self._equity_after(change.seq)) > max(paid, 0.0):
+                factors[times[:-1].searchsorted(change.observed_at, "right") :] *= after / (after - paid)
+        return factors
+
+    def _equity_after(self, seq: int) -> float:
+        """Return the equity after a journal entry. Once its prices are forgotten, those of the mark before count."""
+        if seq >= self.first_seq:
+            return float(self._project(seq).equity(seq))
+        earned = sum(mark.equity - self.book_at(mark.seq).cash for mark in self.up_to(seq, 1, [EquityMarked]))
+        return float(self.book_at(seq).cash + earned)
+
+    def book_at(self, seq: int) -> Book:
+        """Return the book's settings after a journal entry."""
+        changes = self.between(0, seq, BookChanged)
+        return decoded_book(changes[-1].settings) if changes else self._first_book
+
+    def _project(self, seq: int) -> Valuation:
+        """Apply the events up to a journal entry to the nearest checkpoint, and leave new checkpoints on the way."""
+        nearest = max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)
+        done, checkpoint = self._checkpoints[nearest]
+        head = next((each for each in reversed(self._heads) if done < each[0] <= seq), (done, checkpoint))
+        applied = len(self.between(done + 1, head[0], Event))
+        done, valuation = head[0], head[1].copy()
+        for event in self.between(done + 1, seq, Event):
+            give_way()
+            if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
+                valuation.track_peak(done)
+                self._checkpoints.append((done, valuation.copy()))
+                applied = 0
+            if not self.is_refused(event):
+                valuation.apply(event)
+            done, applied = event.seq, applied + 1
+        if seq == self.last_seq > (self._heads or self._checkpoints)[-1][0]:
+            valuation.track_peak(seq)
+            self._heads.append((seq, valuation.copy()))
+        return valuation

@@ -1,0 +1,175 @@
+"""Computes the voter earnings from the replays of all coalitions.
+
+A voter's Shapley share is what it adds to the profit, averaged over all sequences in which voters could join. Shares
+are linear in the profit, so each day has its own, and a bootstrap of the days gives their intervals.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from decimal import Decimal
+from fractions import Fraction
+from itertools import combinations
+from math import comb
+from typing import Literal
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats
+from quorum.agents.common.money import CENT, ZERO, quantize, subtract, total
+from quorum.display.choices import one_of
+from quorum.reports.cents import in_cents
+from quorum.reports.pages.compare import Finished
+from quorum.reports.pages.earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings
+from quorum.research.bootstrap import sum_interval
+from quorum.research.earnings.coalitions import NOBODY, Played, Silent, changed_orders, replay_coalitions
+from quorum.research.luck.choice import hindsight_caveats
+from quorum.research.luck.verdict import MIN_TRADES
+from quorum.schemas.book.book import Book
+from quorum.schemas.currencies import DOLLARS
+from quorum.schemas.errors import BookError
+from quorum.archive.reader.files import Place
+
+MAX_VOTERS = 10
+ORDERS_LISTED = 2_400
+"""Maximum number of changed orders that the voters' steps list together."""
+Advance = Callable[[int], None]
+
+
+def earnings_of(
+    run: Finished, archive: Place | None = None, workers: int = 1, advance: Advance = lambda _: None
+) -> VoterEarnings:
+    """Replay all coalitions of a run's voters and return their earnings. Raises QuorumError if it has no voter."""
+    book, voters = run.book, run.book.analysts.models
+    if not voters:
+        raise BookError(f"{run.folder}: no model votes in this book; `quorum explain` splits its profit")
+    if len(voters) > MAX_VOTERS:
+        raise BookError(
+            f"{run.folder}: has {len(voters)} voters, and each doubles the replays; use at most {MAX_VOTERS}"
+        )
+    played = replay_coalitions(run, _subsets(voters), archive, workers, advance)
+    rows = _Rows(book, played)
+    models = rows.of_models()
+    return VoterEarnings(
+        log_sha256=run.summary.log_sha256,
+        currency=book.currency,
+        days=len(played[NOBODY].profit_until),
+        screen=book.analysts.screen,
+        unanswered=dict(Counter(model for model, _ in played[NOBODY].unanswered.elements())),
+        rows=[*models, rows.of_rule()],
+        total=rows.of_book(),
+        coalitions=[
+            Coalition(tuple(name for name in voters if name not in silent), each.profit, each.stopped_early)
+            for silent, each in played.items()
+        ],
+        caveats=(*_few_trades(run, models), *hindsight_caveats(book)),
+    )
+
+
+def _few_trades(run: Finished, rows: Sequence[Row]) -> Iterator[str]:
+    """Yield a warning if the run, or else a voter's share, rests on few trades. A trade takes at least two orders."""
+    if (trades := int(run.summary.metrics.get("trades") or 0)) < MIN_TRADES:
+        yield f"The run closed only {trades} of the {MIN_TRADES} trades that it takes to tell any share from luck."
+        return
+    for row in rows:
+        if row.share and all(step.added + step.removed < 2 * MIN_TRADES for step in row.steps):
+            yield f"{row.name} added or removed fewer than {MIN_TRADES} trades, so its share may be luck."
+
+
+def step_of(run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance) -> Step:
+    """Return one step of a voter, or that of the rule, with all its orders. Raises QuorumError."""
+    voters = run.book.analysts.models
+    one_of((*voters, RULE), name, "voter")
+    others = frozenset(one_of([each for each in voters if each != name], each, "other voter") for each in silent)
+    wanted = [frozenset(voters)] if name == RULE else [others, others | {name}]
+    return _step(replay_coalitions(run, wanted, archive, 1, advance), voters, name, wanted[0], None)
+
+
+def _subsets(names: Sequence[str]) -> list[Silent]:
+    return [frozenset(chosen) for size in range(len(names) + 1) for chosen in combinations(names, size)]
+
+
+def _step(played: Mapping[Silent, Played], voters: Sequence[str], name: str, silent: Silent, most: int | None) -> Step:
+    """Compare a coalition with and without `name`. The rule is compared with not trading."""
+    after, before = played[silent], None if name == RULE else played[silent | {name}]
+    changed = changed_orders(before.orders if before else {}, after.orders)
+    added, removed = sum(each.before is None for each in changed), sum(each.after is None for each in changed)
+    listed = sorted(changed, key=lambda each: bool(each.before and each.after))[:most]
+    return Step(
+        silent=tuple(each for each in voters if each in silent),
+        one_in=len(voters) * comb(len(voters) - 1, len(silent)) if before else 1,
+        gain=subtract(after.profit, before.profit if before else ZERO),
+        added=added,
+        removed=removed,
+        altered=len(changed) - added - removed,
+        orders=sorted(listed, key=lambda each: each.at),
+    )
+
+
+class _Rows:
+    """Builds the rows of the voter earnings."""
+
+    def __init__(self, book: Book, played: Mapping[Silent, Played]) -> None:
+        self._book, self._played, self._voters = book, played, book.analysts.models
+        self._everyone = frozenset(self._voters)
+        self._listed = ORDERS_LISTED // (len(self._voters) * len(played) // 2)
+        self._daily = {silent: np.diff([0.0, *each.profit_until.values()]) for silent, each in played.items()}
+        days, bills = list(played[NOBODY].profit_until), played[NOBODY].bills_usd
+        models = list(dict.fromkeys(filter(None, (*self._voters, book.analysts.screen))))
+        exact = [total(cost for (payee, _), cost in bills.items() if payee == model) for model in models]
+        self._bills = dict(zip(models, in_cents(exact, quantize(total(exact), CENT)), strict=True))
+        self._daily_bills = {model: np.zeros(len(days)) for model in models}
+        for (model, day), cost in bills.items():
+            self._daily_bills[model][np.searchsorted(days[:-1], day)] += float(cost)
+
+    def of_models(self) -> list[Row]:
+        played, voters, screen = self._played, self._voters, self._book.analysts.screen
+        steps = {
+            name: [_step(played, voters, name, silent, self._listed) for silent in played if name not in silent]
+            for name in voters
+        }
+        exact = (sum((Fraction(step.gain) / step.one_in for step in steps[name]), Fraction()) for name in voters)
+        shares = in_cents(exact, subtract(played[NOBODY].profit, played[self._everyone].profit))
+        rows = [
+            self._row(name, "voter", share, self._daily_share(name, steps[name]), steps[name])
+            for name, share in zip(voters, shares, strict=True)
+        ]
+        if screen and screen not in voters:
+            rows.append(self._row(screen, "screen", quantize(ZERO, CENT), np.zeros_like(self._daily[NOBODY]), []))
+        return rows
+
+    def of_rule(self) -> Row:
+        step = _step(self._played, self._voters, RULE, self._everyone, self._listed)
+        return self._row(RULE, "rule", step.gain, self._daily[self._everyone], [step] if step.added else [])
+
+    def of_book(self) -> Row:
+        return self._row("the book", "total", self._played[NOBODY].profit, self._daily[NOBODY], [])
+
+    def _daily_share(self, name: str, steps: Sequence[Step]) -> Floats:
+        share = np.zeros_like(self._daily[NOBODY])
+        for step in steps:
+            silent = frozenset(step.silent)
+            share += (self._daily[silent] - self._daily[silent | {name}]) / step.one_in
+        return share
+
+    def _row(
+        self,
+        name: str,
+        kind: Literal["voter", "screen", "rule", "total"],
+        share: Decimal,
+        daily: Floats,
+        steps: list[Step],
+    ) -> Row:
+        billed = [model for model in self._bills if kind == "total" or model == name]
+        bill, in_dollars = quantize(total(self._bills[model] for model in billed), CENT), self._book.currency in DOLLARS
+        low, high = sum_interval(daily - sum(self._daily_bills[model] for model in billed if in_dollars))
+        return Row(
+            name=name,
+            kind=kind,
+            share=share,
+            bill_usd=bill,
+            net=subtract(share, bill) if in_dollars or not bill else None,
+            interval=(round(low, 2), round(high, 2)) if len(daily) >= MIN_DAYS else None,
+            steps=steps,
+        )

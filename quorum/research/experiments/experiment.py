@@ -1,0 +1,207 @@
+"""An experiment from start to end.
+
+1. Rank the candidates on the whole period. The winner is what one would trade next; its figures flatter it.
+2. For each split, rank again from scratch on its training windows alone.
+3. Trade each split's winner on its test windows. Chained into paths, these say what such choosing is worth.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import product
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.display.formats import moment
+from quorum.replay.cassette.find import Estimate, Span, estimate
+from quorum.research.experiments.sweep import archive_settings
+from quorum.reports.measures.outcome import Outcome
+from quorum.research.experiments.asking import asks, questions
+from quorum.research.experiments.folds import Folds, Holdout
+from quorum.research.experiments.plan import Candidate, Plan, Window, drawn
+from quorum.research.experiments.runner import Runner
+from quorum.research.experiments.scoring import Score, ranked, score, winner
+from quorum.research.experiments.worker import failure
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.archive.reader.sources import NoMarketDataError, open_archive
+from quorum.storage.trials import record_trials
+
+
+class Findings(NamedTuple):
+    """What an experiment found."""
+
+    ranking: list[Score]
+    training: list[list[Score]]
+    """The ranking of each split."""
+    tested: dict[Holdout, list[Outcome]]
+    """One outcome for each seed and sample."""
+
+
+def count_rows(plan: Plan, folds: Folds) -> int:
+    """Return the number of rows that an experiment will ask for, at most."""
+    matrix = plan.matrix
+    candidates = len(plan.candidates()) * (matrix.search.trials if matrix.search else 1)
+    windows = len(plan.periods) + sum(map(len, folds.training))
+    return (candidates * windows + sum(map(len, folds.paths))) * matrix.seeds * matrix.samples
+
+
+def run_experiment(runner: Runner, folds: Folds) -> Findings:
+    """Run all backtests, and log the candidates as trials."""
+    plan = runner.plan
+    selections = [plan.periods, *folds.training]
+    ranking, *training = (
+        ranked(_score(runner, candidate, windows) for candidate in dict.fromkeys(tried))
+        for windows, tried in zip(selections, _try_candidates(runner, selections), strict=True)
+    )
+    record_trials(outcome.trial for one in ranking for outcome in runner.as_written(one.candidate))
+    holdouts = [holdout for path in folds.paths for holdout in path]
+    rows = {h: plan.rows(best.candidate, [h.window]) for h in holdouts if (best := winner(training[h.split]))}
+    runner.run([row for each in rows.values() for row in each])
+    markets, tested = {book: _market(runner, ranking, book) for book in plan.books}, {}
+    for holdout in holdouts:
+        idle = [_unchosen(holdout, training[holdout.split])] * plan.matrix.seeds * plan.matrix.samples
+        outcomes = [runner.outcomes[row] for row in rows[holdout]] if holdout in rows else idle
+        market = markets[training[holdout.split][0].candidate.book]
+        tested[holdout] = [_against(market, one, holdout.window) for one in outcomes]
+    return Findings(ranking, training, tested)
+
+
+def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, float]:
+    """Return the daily returns of buying a book's instruments once, and holding them over the whole periods.
+
+    A window's own buy and hold would pay a fee, and miss the move before its first close, at every window.
+    """
+    whole = runner.as_written(next(one.candidate for one in ranking if one.candidate.book == book))
+    return {at: change for one in whole for at, change in zip(one.days, one.market, strict=True)}
+
+
+def _against(market: dict[int, float], test: Outcome, window: Window) -> Outcome:
+    """Return the outcome of a test window, with the returns of the window's days as its market.
+
+    A day that the window's own run did not count, such as a lone Saturday, is added to the counted day before it.
+    """
+    if not market and not test.failure:
+        return failure("all runs of its book over the whole period failed")
+    growth, (first, last) = [1.0] * len(test.days), window.days
+    for at in range(first, last + 1) if test.days else ():
+        growth[max(bisect_right(test.days, at) - 1, 0)] *= 1 + market.get(at, 0.0)
+    return replace(test, market=tuple(each - 1 for each in growth))
+
+
+def _try_candidates(runner: Runner, selections: Sequence[Sequence[Window]]) -> list[list[Candidate]]:
+    """Run candidates on each set of windows, and return them. Searches advance together, to keep all workers busy."""
+    plan, listed = runner.plan, runner.plan.candidates()
+    if plan.matrix.search is None:
+        runner.run([row for windows in selections for candidate in listed for row in plan.rows(candidate, windows)])
+        return [listed] * len(selections)
+    from quorum.research.experiments.search import Study  # noqa: PLC0415 - Optuna is an extra
+
+    studies = [(n, Study(plan.matrix.search, base)) for n in range(len(selections)) for base in listed]
+    tried: list[list[Candidate]] = [[] for _ in selections]
+    while batches := [(n, study, batch) for n, study in studies if (batch := study.ask())]:
+        runner.run([row for n, _, batch in batches for one in batch for row in plan.rows(one, selections[n])])
+        for n, study, batch in batches:
+            study.tell(_score(runner, candidate, selections[n]).merit for candidate in batch)
+            tried[n] += batch
+    return tried
+
+
+def _score(runner: Runner, candidate: Candidate, windows: Sequence[Window]) -> Score:
+    plan = runner.plan
+    repeats = [[runner.outcomes[row] for row in repeat] for repeat in plan.repeats(candidate, windows)]
+    return score(candidate, repeats, plan.matrix.rank_by, plan.periods_per_year)
+
+
+def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
+    """Return the outcome of a split without a winner, which stays in cash."""
+    if not ranking[0].metrics:
+        return failure("all candidates failed in training")
+    return Outcome(setting={}, days=holdout.days, returns=(0.0,) * len(holdout.days))
+
+
+class Preview(NamedTuple):
+    """The candidates as far as they are known before any backtest."""
+
+    books: dict[Candidate, Book]
+    invalid: Counter[str]
+    """Numbers of candidates without a valid book, by reason."""
+
+    @property
+    def asking(self) -> dict[Candidate, Book]:
+        """The candidates that ask outside models."""
+        return {candidate: book for candidate, book in self.books.items() if asks(book)}
+
+
+def preview_of(plan: Plan) -> Preview:
+    """Build the books of all candidates. Raises BookError if none is valid."""
+    preview = Preview({}, Counter())
+    for candidate in dict.fromkeys(_likely_candidates(plan)):
+        try:
+            preview.books[candidate] = plan.book(candidate)
+        except BookError as error:
+            preview.invalid[str(error)] += 1
+    if not preview.books:
+        raise BookError(next(iter(preview.invalid)))
+    return preview
+
+
+def _likely_candidates(plan: Plan) -> Iterator[Candidate]:
+    """Yield the candidates. A search without scores has its true first batch, and draws the rest at random."""
+    if plan.matrix.search is None:
+        yield from plan.candidates()
+        return
+    from quorum.research.experiments.search import Study  # noqa: PLC0415 - Optuna is an extra
+
+    for base in plan.candidates():
+        study = Study(plan.matrix.search, base)
+        while batch := study.ask():
+            yield from batch
+
+
+def check_periods(plan: Plan, preview: Preview) -> None:
+    """Raise ArchiveError if a candidate has no market data in a period."""
+    readers = {(candidate.book, archive_settings(book)): book for candidate, book in preview.books.items()}
+    for ((name, _), book), period in product(readers.items(), plan.periods):
+        archive = plan.books[name].archive
+        with suppress(NoMarketDataError):
+            if any(map(len, open_archive(archive, book, period.start, period.end).frames())):
+                continue
+        start, end = moment(period.start) if period.start else "start", moment(period.end) if period.end else "end"
+        raise NoMarketDataError(
+            f"{archive}: has no market data for {name} from {start} to {end}; change `periods`, or import the data"
+        )
+
+
+def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> list[Estimate]:
+    """Price the unanswered questions of the candidates, as if each were also tested. No model is asked."""
+    windows = [*plan.periods, *(window for split in folds.training for window in split)]
+    windows += [holdout.window for path in folds.paths for holdout in path]
+    distinct = {}
+    for candidate, listed in preview.asking.items():
+        for row in plan.rows(candidate, windows):
+            book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window[:3])
+            distinct[questions(book, span)] = book, span
+    return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]
+
+
+def price_sentence(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
+    """Return what the unanswered questions will cost, in words."""
+    found = estimate_costs(plan, preview, folds, cassette)
+    if not found:
+        return "no candidate asks a paid model"
+    likely, worst = sum(each.likely_usd for each in found), sum(each.worst_retried_usd for each in found)
+    questions = sum(each.questions for each in found)
+    text = f"{questions:,} unanswered questions will likely cost ${likely:,.2f}, at worst ${worst:,.2f}"
+    if any(
+        x.analysts.screen or x.questions_depend_on_trades or x.questions_follow_rule for x in preview.asking.values()
+    ):
+        text += ", not counting those that depend on a screen or earlier trades"
+    if plan.matrix.search:
+        text += " (for trials drawn at random; the search may prefer costlier ones)"
+    return text

@@ -1,0 +1,137 @@
+"""Writes an experiment's tables, summary and page. None of them depends on where or in which order the rows ran."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+from msgspec.structs import replace
+
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.display.formats import day
+from quorum.replay.pool import Pool
+from quorum.reports.measures.metrics import METRICS, Metric
+from quorum.reports.measures.outcome import Outcome
+from quorum.reports.pages.figures import Trace, scatter
+from quorum.reports.pages.page import write_page
+from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns
+from quorum.reports.pages.tables import COUNT, TIME, arrow_table
+from quorum.research.luck.choice import write_choice
+from quorum.research.experiments.asking import Asker
+from quorum.research.experiments.experiment import Findings, count_rows, run_experiment
+from quorum.research.experiments.folds import Folds
+from quorum.research.experiments.plan import SEEDED, Plan, Row
+from quorum.research.experiments.runner import Runner, progress
+from quorum.research.experiments.scoring import DRAWDOWN, winner
+from quorum.research.experiments.store import Store
+from quorum.research.experiments.summary import HOW_RANKED, Summary, choice_of, summarize
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.errors import BookError
+from quorum.storage.study import Study, StudyRow
+
+RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
+MAX_PATHS_DRAWN = 30
+
+
+def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: Summary) -> None:
+    """Write all files, the summary last."""
+    rows = sorted(runner.outcomes, key=repr)
+    with atomic_write(folder / RESULTS) as path:
+        pq.write_table(_results(runner, folds, found, rows), path, compression="zstd")
+    with atomic_write(folder / RETURNS) as path:
+        pq.write_table(_returns([runner.outcomes[row] for row in rows]), path, compression="zstd")
+    write_choice(choice_of(runner, found.ranking), folder)
+    chart = {"traces": _traces(runner, folds, found), "layout": _LAYOUT}
+    context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
+    with atomic_write(folder / PAGE) as path:
+        write_page("experiment", path, chart, context | {"has_chart": bool(chart["traces"])}, script_of="sweep")
+    ranking = [StudyRow(dict(each.setting), dict(each.metrics), each.excluded) for each in summary.ranking]
+    Study("experiment", f"{summary.conclusion} {summary.out_of_sample}".strip(), summary.caveats, ranking).write(folder)
+    with atomic_write(folder / SUMMARY) as path:
+        path.write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
+
+
+def shown_metrics(summary: Summary) -> list[Metric]:
+    """Return the metrics for a table, the one to rank by first."""
+    return [METRICS[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
+
+
+def _roles(folds: Folds, found: Findings) -> dict[str, dict[object, list[int]]]:
+    """Return the splits that each candidate and window trains, and those that it tests."""
+    trains: dict[object, list[int]] = {}
+    tests: dict[object, list[int]] = {}
+    for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
+        for key in ((one.candidate, window) for one in ranking for window in windows):
+            trains.setdefault(key, []).append(split)
+    for holdout in found.tested:
+        if best := winner(found.training[holdout.split]):
+            tests.setdefault((best.candidate, holdout.window), []).append(holdout.split)
+    return {"trains_splits": trains, "tests_splits": tests}
+
+
+def _results(runner: Runner, folds: Folds, found: Findings, rows: Sequence[Row]) -> pa.Table:
+    outcomes = [replace(runner.outcomes[row], setting=row.candidate.setting) for row in rows]
+    table = arrow_table(outcome_columns(outcomes, trades=COUNT, warmed=pa.bool_()), outcomes)
+    columns: dict[str, Any] = {"row": range(len(rows))} | {name: table[name] for name in outcomes[0].setting}
+    for name in ("start", "end"):
+        times = [getattr(row.window, name) for row in rows]  # a datetime cannot hold the 1 ns after midnight
+        columns[name] = pa.array([at and at - at % 1_000 for at in times], TIME)
+    for name, splits in _roles(folds, found).items():
+        columns[name] = pa.array([splits.get((row.candidate, row.window), []) for row in rows], pa.list_(COUNT))
+    columns |= {"seed": [row.seed for row in rows], "sample": [row.sample for row in rows]}
+    for name in SEEDED:
+        columns[name] = [getattr(book.venue, name) if book else None for book in map(runner.books.get, rows)]
+    return pa.table(columns | {name: table[name] for name in table.column_names})
+
+
+def _returns(outcomes: Sequence[Outcome]) -> pa.Table:
+    return pa.table(
+        {
+            "row": np.repeat(np.arange(len(outcomes)), [len(outcome.days) for outcome in outcomes]),
+            "day": pa.array([at for outcome in outcomes for at in outcome.days], pa.date32()),
+            "return": pa.array([change for outcome in outcomes for change in outcome.returns], pa.float64()),
+            "buy_and_hold": pa.array([change for outcome in outcomes for change in outcome.market], pa.float64()),
+        }
+    )
+
+
+_LAYOUT = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "legend": {"orientation": "h"}}
+
+
+def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
+    paths = [[found.tested[each][0] for each in path] for path in folds.paths[:MAX_PATHS_DRAWN]]
+    whole = [path for path in paths if not any(outcome.failure for outcome in path)]
+    traces = [line_of("out of sample", "book", "solid", path) | {"showlegend": not n} for n, path in enumerate(whole)]
+    if best := winner(found.ranking):
+        run = runner.as_written(best.candidate)
+        traces.append(line_of("winner, in hindsight", "short", "dash", run))
+        traces.append(line_of("buy and hold", "hold", "dot", [replace(each, returns=each.market) for each in run]))
+    return traces
+
+
+def line_of(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
+    """Return the line of the returns of consecutive runs, in percent."""
+    days = [at for outcome in outcomes for at in outcome.days]
+    growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
+    x = [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))]
+    y = np.round(100 * (growth - 1), 3).tolist()
+    return scatter("lines", name, x, y, legendgroup=name, line={"color": colour, "dash": dash})
+
+
+def run_into(folder: Path, plan: Plan, folds: Folds, pool: Pool, cassette: Path) -> tuple[Summary, int]:
+    """Run or resume the experiment in a folder. Return its summary, and the number of rows that were replayed now."""
+    with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
+        asker = Asker(store, cassette, plan.matrix.budget_usd)
+        runner = Runner(plan, store, pool, asker, advance)
+        found = run_experiment(runner, folds)
+        if not runner.books:  # probably a misspelled setting
+            raise BookError(next(iter(runner.outcomes.values())).failure)
+        summary = summarize(runner, folds, found, asker.spent())
+        write_outputs(folder, runner, folds, found, summary)
+    return summary, runner.replayed

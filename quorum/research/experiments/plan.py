@@ -1,0 +1,120 @@
+"""Turns the axes of a matrix into candidates, and a candidate into the books to replay.
+
+Books, models and parameters can be chosen, so each combination is a candidate. Periods, seeds and samples cannot: a
+candidate is judged on all of them together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import product
+from random import Random
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.research.experiments.sweep import Build
+from quorum.reports.measures.outcome import Setting
+from quorum.research.experiments.spec import Matrix
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import Scalar, with_values
+from quorum.archive.reader.files import Place
+
+SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
+"""Settings of the simulated exchange that a seed varies."""
+
+
+class Window(NamedTuple):
+    """Start and exclusive end of a replay in ns; None is that of the archive."""
+
+    start: int | None
+    end: int | None
+    warm_from: int = 0
+    """Earliest time whose prices may warm the indicators."""
+    days: tuple[int, int] = (0, 0)
+    """First and last day, since 1970, whose returns belong to a training or test window."""
+
+
+class BookFile(NamedTuple):
+    """A book as its file has it."""
+
+    data: dict[str, Any]
+    build: Build
+    archive: Place
+
+
+class Candidate(NamedTuple):
+    """Something that could be traded."""
+
+    book: str
+    models: str
+    parameters: tuple[tuple[str, Scalar], ...]
+
+    @property
+    def setting(self) -> Setting:
+        """The candidate's value on each axis."""
+        models = [("models", self.models)] if self.models else []
+        return dict([("book", self.book), *models, *self.parameters])
+
+
+class Row(NamedTuple):
+    """One backtest."""
+
+    candidate: Candidate
+    window: Window
+    seed: int
+    sample: int
+
+
+@dataclass(frozen=True)
+class Plan:
+    """A matrix with its files read and its dates parsed."""
+
+    name: str
+    matrix: Matrix
+    books: Mapping[str, BookFile]
+    settings: Sequence[Setting]
+    periods: tuple[Window, ...]
+    periods_per_year: int
+
+    def candidates(self) -> list[Candidate]:
+        """Return every combination of book, models and listed parameters."""
+        axes = product(self.books, list(self.matrix.models) or [""], self.settings)
+        return [Candidate(book, models, tuple(setting.items())) for book, models, setting in axes]
+
+    def repeats(self, candidate: Candidate, windows: Sequence[Window]) -> list[list[Row]]:
+        """Return a candidate's rows over some windows, as one list for each seed and sample."""
+        draws = product(range(self.matrix.seeds), range(self.matrix.samples))
+        return [[Row(candidate, window, seed, sample) for window in windows] for seed, sample in draws]
+
+    def rows(self, candidate: Candidate, windows: Sequence[Window]) -> list[Row]:
+        """Return all rows of a candidate over some windows."""
+        return [row for repeat in self.repeats(candidate, windows) for row in repeat]
+
+    def book(self, candidate: Candidate) -> Book:
+        """Build a candidate's book. Raises BookError."""
+        file = self.books[candidate.book]
+        with_models = with_values(file.data, self.matrix.models.get(candidate.models, {}))
+        return file.build(with_values(with_models, dict(candidate.parameters)))
+
+
+def drawn(book: Book, seed: int, sample: int) -> Book:
+    """Return the book of a seed and a sample; with 0 and 0, the book itself.
+
+    A replay has no randomness, but its execution costs are guesses. A seed multiplies each by its own factor from 0.5
+    to 1.5, the same for all candidates. A sample asks outside models and coins again; others would repeat themselves.
+    """
+    if sample and (book.asks_outside or any(book.models[name].kind == "coin" for name in book.asked)):
+        book = replace(book, analysts=replace(book.analysts, sample=book.analysts.sample + sample))
+    if not seed:
+        return book
+    random = Random(seed)  # noqa: S311 - it must be reproducible
+    slippage, latency, overrun = ((getattr(book.venue, name) or 0) * (0.5 + random.random()) for name in SEEDED)
+    venue = replace(
+        book.venue,
+        slippage_bps=round(slippage, 4),
+        latency_ms=round(latency),
+        stop_overrun_pct=book.venue.stop_overrun_pct and min(100.0, round(overrun, 2)),
+    )
+    return replace(book, venue=venue)

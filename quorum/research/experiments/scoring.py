@@ -1,0 +1,82 @@
+"""Measures a candidate over its rows, and ranks candidates."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from math import fsum
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.reports.measures.curves import Curve, returns_per_year
+from quorum.reports.measures.metrics import CURVE_METRICS, measure
+from quorum.reports.measures.outcome import Outcome
+from quorum.research.experiments.plan import Candidate
+from quorum.research.experiments.spec import RankBy
+from quorum.schemas.base import NS_PER_DAY
+
+Metrics = dict[str, float | None]
+DRAWDOWN = "max_drawdown_pct"
+FAILED = "failed"
+
+
+class Score(NamedTuple):
+    """How a candidate did."""
+
+    candidate: Candidate
+    metrics: Metrics
+    """Means over seeds and samples."""
+    excluded: str = ""
+    """Why it cannot win, if so."""
+    merit: float | None = None
+    """The metric to rank by, signed so that higher is better. None if it cannot win."""
+    spread: tuple[float, float] | None = None
+    """Lowest and highest value of that metric among seeds and samples."""
+
+
+def score(candidate: Candidate, repeats: Sequence[Sequence[Outcome]], rank_by: RankBy, periods_per_year: int) -> Score:
+    """Score a candidate. `repeats` has the outcomes of its windows, for each seed and sample.
+
+    A book that stops trading also stops losing, so one stopped row excludes the candidate under every metric.
+    """
+    outcomes = [outcome for repeat in repeats for outcome in repeat]
+    if any(outcome.failure for outcome in outcomes):
+        return Score(candidate, {}, FAILED)
+    each = [repeat[0].metrics if len(repeat) == 1 else chained(repeat, periods_per_year) for repeat in repeats]
+    metrics = mean_of(each)
+    if stops := [outcome.stopped.at for outcome in outcomes if outcome.stopped]:
+        return Score(candidate, metrics, f"stopped on {min(stops)[:10]}")
+    if not all(any(outcome.fills for outcome in repeat) for repeat in repeats):
+        return Score(candidate, metrics, "never traded")
+    if (mean := metrics[rank_by]) is None:
+        return Score(candidate, metrics, f"has no {rank_by}")
+    values = [one[rank_by] or 0.0 for one in each]
+    return Score(candidate, metrics, "", -mean if rank_by == DRAWDOWN else mean, (min(values), max(values)))
+
+
+def ranked(scores: Iterable[Score]) -> list[Score]:
+    """Sort scores, the best first and the excluded last. Ties keep their order."""
+    return sorted(scores, key=lambda one: (one.merit is None, one.excluded == FAILED, -(one.merit or 0)))
+
+
+def winner(ranking: Sequence[Score]) -> Score | None:
+    """Return the first of a ranking, unless all are excluded."""
+    return None if ranking[0].excluded else ranking[0]
+
+
+def chained(outcomes: Sequence[Outcome], periods_per_year: int) -> Metrics:
+    """Measure runs as if each began with the equity at which the one before it ended."""
+    daily = tuple(change for outcome in outcomes for change in outcome.returns)
+    yearly = returns_per_year([at for outcome in outcomes for at in outcome.days], periods_per_year)
+    times = np.arange(len(daily) + 1) * (365 * NS_PER_DAY // yearly)
+    metrics = measure(CURVE_METRICS, Curve(times, np.cumprod(1 + np.array((0.0, *daily))), daily, yearly))
+    # Daily returns miss the lows within a day, which each run knows.
+    depth = max(each.get(DRAWDOWN) or 0.0 for each in (metrics, *(outcome.metrics for outcome in outcomes)))
+    growth = metrics["cagr_pct"]
+    return metrics | {DRAWDOWN: depth, "calmar": round(growth / depth, 6) if growth is not None and depth else None}
+
+
+def mean_of(each: Sequence[Metrics]) -> Metrics:
+    """Return the mean of each metric, or None for one that lacks a value anywhere."""
+    known = {name: [value for one in each if (value := one[name]) is not None] for name in each[0]}
+    return {name: round(fsum(all_) / len(each), 6) if len(all_) == len(each) else None for name, all_ in known.items()}

@@ -1,0 +1,307 @@
+"""Sums up an experiment: the verdict on its winner, the results out of sample, and what could mislead.
+
+A path is a chain of test windows, as if one account had traded them all.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+
+import msgspec
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.common.frame import Floats
+from quorum.display.formats import day, number, parse_iso, percent
+from quorum.reports.measures.caveats import of_intervals
+from quorum.reports.measures.curves import returns_per_year
+from quorum.reports.measures.outcome import Outcome, Setting, sweep_caveats
+from quorum.research.luck import verdict
+from quorum.research.luck.choice import Choice, Chosen, hindsight_caveats
+from quorum.research.luck.verdict import Verdict
+from quorum.research.experiments.experiment import Findings
+from quorum.research.experiments.folds import Folds, Holdout
+from quorum.research.experiments.plan import Window, drawn
+from quorum.research.experiments.runner import Runner
+from quorum.research.experiments.scoring import Metrics, Score, chained, mean_of, winner
+from quorum.research.experiments.spec import Matrix
+from quorum.schemas.base import NS_PER_DAY
+
+HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."
+MAX_WINDOWS_NAMED = 3
+
+
+class Entry(msgspec.Struct, frozen=True):
+    """A candidate and its `Score`."""
+
+    setting: Setting
+    metrics: Metrics
+    spread: tuple[float, float] | None
+    excluded: str
+
+
+class SplitResult(msgspec.Struct, frozen=True):
+    """What a split chose on its training days, and how that did on its test days."""
+
+    train: list[str]
+    test: list[str]
+    chosen: Entry | None
+    out_of_sample: Metrics
+    """Empty if a row failed."""
+
+
+class Summary(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of experiment_summary.json."""
+
+    name: str
+    conclusion: str
+    out_of_sample: str
+    caveats: list[str]
+    verdict: Verdict | None
+    rows: int
+    failures: dict[str, int]
+    """Numbers of failed rows, by reason."""
+    spent_usd: Decimal
+    matrix: Matrix
+    paths: list[Metrics]
+    median_path: MedianPath | None
+    splits: list[SplitResult]
+    ranking: list[Entry]
+
+
+def summarize(runner: Runner, folds: Folds, found: Findings, spent_usd: Decimal) -> Summary:
+    """Return the summary of a finished experiment."""
+    plan, choice = runner.plan, choice_of(runner, found.ranking)
+    verdict = choice.verdict() if choice else None
+    paths = [_measured([found.tested[each] for each in path], plan.periods_per_year) for path in folds.paths]
+    median = median_path(folds, found, paths, plan.periods_per_year)
+    splits = []
+    for split, (windows, ranking) in enumerate(zip(folds.training, found.training, strict=True)):
+        best, holdouts = winner(ranking), sorted(each for each in found.tested if each.split == split)
+        metrics = _measured([found.tested[each] for each in holdouts], plan.periods_per_year)
+        tests = [_dates(each.window) for each in holdouts]
+        splits.append(SplitResult(list(map(_dates, windows)), tests, _entry(best) if best else None, metrics))
+    failures = Counter(sorted(outcome.failure for outcome in runner.outcomes.values() if outcome.failure))
+    no_winner = f"No winner: every candidate failed, stopped early, never traded or has no {plan.matrix.rank_by}."
+    return Summary(
+        name=plan.name,
+        conclusion=verdict.sentence if verdict else no_winner,
+        out_of_sample=out_of_sample(paths, median),
+        caveats=[
+            *(verdict.caveats if verdict else ()),
+            *_caveats(runner, found.ranking),
+            *_test_caveats(found),
+            *restart_caveats(runner, folds, found),
+            *_cold_caveats(runner, folds, found),
+        ],
+        verdict=verdict,
+        rows=len(runner.outcomes),
+        failures=dict(failures.most_common()),
+        spent_usd=spent_usd,
+        matrix=plan.matrix,
+        paths=paths,
+        median_path=median,
+        splits=splits,
+        ranking=list(map(_entry, found.ranking)),
+    )
+
+
+def _entry(one: Score) -> Entry:
+    return Entry(one.candidate.setting, one.metrics, one.spread, one.excluded)
+
+
+def _dates(window: Window) -> str:
+    return " to ".join(day(each * NS_PER_DAY) for each in window.days)
+
+
+def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
+    """Return the candidates with one seed and sample. The mean of several would be smoother than any account."""
+    if winner(ranking) is None:
+        return None
+    runs = [runner.as_written(one.candidate) for one in ranking if one.metrics]
+    days = sorted({each for outcome in runs[0] for each in outcome.days})
+    book = runner.books[runner.plan.rows(ranking[0].candidate, runner.plan.periods)[0]]
+    chosen = Chosen(
+        row=0,
+        name=", ".join(f"{place} {value}" for place, value in ranking[0].candidate.setting.items()),
+        trades=sum(outcome.trades for outcome in runs[0]),
+        periods_per_year=runner.plan.periods_per_year,
+        trials=tuple(outcome.trial for run in runs for outcome in run),
+        caveats=(*of_intervals(book), *hindsight_caveats(book)),
+    )
+    rows = [row for row, one in enumerate(ranking) if one.metrics]
+    market = _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]])
+    return Choice(chosen, rows, np.array(days), np.column_stack([_on(days, run) for run in runs]), market)
+
+
+def _on(days: Sequence[int], outcomes: Sequence[Outcome]) -> Floats:
+    """Return the daily returns of runs on the given days. Two periods may share a day."""
+    growth: dict[int, float] = {}
+    for outcome in outcomes:
+        for at, change in zip(outcome.days, outcome.returns, strict=True):
+            growth[at] = growth.get(at, 1.0) * (1 + change)
+    return np.array([growth.get(at, 1.0) - 1 for at in days])
+
+
+def _measured(tests: Sequence[Sequence[Outcome]], periods_per_year: int) -> Metrics:
+    """Chain test windows. One that stopped counts with its loss; one that failed leaves the whole unknown."""
+    if any(outcome.failure for test in tests for outcome in test):
+        return {}
+    return mean_of([chained(repeat, periods_per_year) for repeat in zip(*tests, strict=True)])
+
+
+def _caveats(runner: Runner, ranking: Sequence[Score]) -> Iterator[str]:
+    if failed := sum(bool(outcome.failure) for outcome in runner.outcomes.values()):
+        yield f"{failed:,} of {len(runner.outcomes):,} rows failed, and the choice was made without their candidates."
+    runs = [(one.candidate, runner.as_written(one.candidate)) for one in ranking if one.metrics]
+    if len({tuple(outcome.days for outcome in run) for _, run in runs}) > 1:
+        yield "The candidates have prices on different days; set `periods` to days that all of them cover."
+    if runner.plan.matrix.samples > 1 and all(drawn(book, 0, 1) is book for book in runner.books.values()):
+        yield "samples changed nothing: built-in voters always give the same answer."
+    yield from sweep_caveats(
+        [replace(outcome, setting=one.setting | {"periods": n}) for one, run in runs for n, outcome in enumerate(run)]
+    )
+
+
+def _cold_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
+    cold = {row.window for row, outcome in runner.outcomes.items() if outcome.warmed is False}
+    training = cold & {window for split in folds.training for window in split}
+    tests = {each.window for each, outcomes in found.tested.items() if any(one.warmed is False for one in outcomes)}
+    earlier = "add earlier data, or start `periods` later"
+    for kind, windows, advice in (
+        ("training windows", {each for each in training if not each.warm_from}, earlier),
+        ("training windows that follow test days", {each for each in training if each.warm_from}, "raise `purge_days`"),
+        ("test windows", tests, earlier),
+    ):
+        if dates := sorted(map(_dates, windows)):
+            more = f" and {len(dates) - MAX_WINDOWS_NAMED} more" if len(dates) > MAX_WINDOWS_NAMED else ""
+            yield (
+                f"Indicators could not be warmed for some {kind} ({', '.join(dates[:MAX_WINDOWS_NAMED])}{more}), so"
+                f" slow rules start late there; {advice}."
+            )
+
+
+def _test_caveats(found: Findings) -> Iterator[str]:
+    if empty := [ranking[0] for ranking in found.training if ranking[0].excluded and ranking[0].metrics]:
+        yield (
+            f"{len(empty)} of {len(found.training)} splits had no winner in training (the first candidate"
+            f" {empty[0].excluded}), and stayed in cash."
+        )
+    tests = [outcomes for each, outcomes in found.tested.items() if winner(found.training[each.split])]
+    if stopped := sum(any(outcome.stopped for outcome in test) for test in tests):
+        yield f"The book stopped early in {stopped} of {len(tests)} test windows; each next window starts it again."
+    if idle := sum(not any(outcome.fills or outcome.failure for outcome in test) for test in tests):
+        yield f"Nothing was traded in {idle} of {len(tests)} test windows."
+
+
+class MedianPath(msgspec.Struct, frozen=True):
+    """The path with the median return (the lower of two), against the market."""
+
+    path: int
+    """Its index in `paths`."""
+    buy_and_hold: Metrics
+    edge: verdict.Figures | None
+    """With seed 0 and sample 0. None if the days or trades are too few."""
+
+
+def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods_per_year: int) -> MedianPath | None:
+    """Return the median of the measured `paths`, or None if there is none or rows failed.
+
+    A path is compared with buy and hold on its own days, and its edge is tested as `quorum explain` tests a run's.
+    """
+    if not paths or not all(paths):
+        return None
+    middle = sorted(range(len(paths)), key=lambda n: paths[n]["total_return_pct"] or 0.0)[(len(paths) - 1) // 2]
+    tests = [found.tested[each][0] for each in folds.paths[middle]]
+    own, market = np.concatenate([one.returns for one in tests]), np.concatenate([one.market for one in tests])
+    # No choice has seen these days, so they are a single trial.
+    yearly = returns_per_year([at for one in tests for at in one.days], periods_per_year)
+    judged = verdict.judge(own[:, None], 0, 1, yearly, market, trades=sum(one.trades for one in tests))
+    held = chained([replace(one, returns=one.market, metrics={}) for one in tests], periods_per_year)
+    return MedianPath(middle, held, judged.figures)
+
+
+def out_of_sample(paths: Sequence[Metrics], median: MedianPath | None) -> str:
+    """Describe the result on unseen days, that of the market, and whether the edge is more than chance."""
+    if not paths:
+        return "Nothing was tested out of sample; add `validation` to the matrix."
+    if median is None:
+        return "The result out of sample is unknown, because rows failed."
+    own = paths[median.path]
+    text = f"Out of sample, choosing this way returned {_result(own)}"
+    if (error := own["sharpe_standard_error"]) is not None:
+        text += f" (standard error {number(error)})"
+    text += f"; buy and hold on the same days returned {_result(median.buy_and_hold)}. {_edge(median.edge)}"
+    if len(paths) > 1:
+        returns = [path["total_return_pct"] or 0.0 for path in paths]
+        text += (
+            f" This is the median of {len(paths)} ways to chain the test windows, which returned"
+            f" {percent(min(returns))} to {percent(max(returns))}."
+        )
+    return text
+
+
+def _result(metrics: Metrics) -> str:
+    text, sharpe = percent(metrics["total_return_pct"]), metrics["sharpe"]
+    return text if sharpe is None else f"{text} with a Sharpe ratio of {number(sharpe)}"
+
+
+def _edge(edge: verdict.Figures | None) -> str:
+    if edge is None:
+        return (
+            f"The edge over the market cannot be told from zero: that takes at least {verdict.MIN_DAYS} days and"
+            f" {verdict.MIN_TRADES} closed trades."
+        )
+    if edge.edge_sharpe <= 0:
+        return "There is no edge over the market: holding the average position would have done as well."
+    return (
+        f"The edge over the market {'cannot' if edge.chance > verdict.LEVEL else 'can'} be told from zero: its Sharpe"
+        f" ratio is {number(edge.edge_sharpe)}, and luck alone does as well {verdict.percent(edge.chance)} of the time."
+    )
+
+
+def restart_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
+    """Yield where a path differs from a book without restarts: it drops positions, and goes on after a stop."""
+    if dropped := sum(found.tested[each][0].ends_open for path in folds.paths for each in path[:-1]):
+        yield (
+            f"Test windows that ended with an open position: {dropped:,}. The next one starts flat, so the book misses"
+            " any gap before its first fill there, which buy and hold does not."
+        )
+    if stops := [stop for path in folds.paths if (stop := _first_stop(runner, found, path))]:
+        at, growth = min(stops)
+        where = f" in {len(stops)} of {len(folds.paths)} chains of test windows, first" if len(folds.paths) > 1 else ""
+        yield (
+            "Each test window resets the breakers and the peak for `max_drawdown_pct`. A book that ran without a break"
+            f" would have stopped{where} by {day(at * NS_PER_DAY)}, at a return of {percent(100 * (growth - 1))}."
+        )
+
+
+def _first_stop(runner: Runner, found: Findings, path: Sequence[Holdout]) -> tuple[int, float] | None:
+    """Return the day by whose close an unbroken run would have stopped, and its equity then; it starts at 1."""
+    growth = peak = 1.0
+    for holdout in path:
+        test, limit = found.tested[holdout][0], _drawdown_limit_pct(runner, found, holdout)
+        if test.failure:
+            return None
+        for at, change in zip(test.days, test.returns, strict=True):
+            growth *= 1 + change
+            peak = max(peak, growth)
+            if _has_stopped(test, at) or (limit and 100 * (1 - growth / peak) > limit):
+                return at, growth
+    return None
+
+
+def _has_stopped(test: Outcome, by_day: int) -> bool:
+    return test.stopped is not None and parse_iso(test.stopped.at) <= (by_day + 1) * NS_PER_DAY
+
+
+def _drawdown_limit_pct(runner: Runner, found: Findings, holdout: Holdout) -> float | None:
+    """Return the drawdown that stops the book of a test window until an operator resumes it, if any does."""
+    best = winner(found.training[holdout.split])
+    if best is None:
+        return None
+    breakers = runner.books[runner.plan.rows(best.candidate, [holdout.window])[0]].breakers
+    is_final = breakers.action("drawdown") != "alert" and breakers.reset("drawdown") == "operator"
+    return breakers.max_drawdown_pct if is_final else None

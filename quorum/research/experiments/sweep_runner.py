@@ -1,0 +1,93 @@
+"""Runs a sweep from start to end: asks the models, replays, judges the best row, and writes the folder."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from quorum.display.console import fetch_progress
+from quorum.replay.progress import asking_progress, replay_progress
+from quorum.replay.settings import Sources
+from quorum.research.experiments.sweep import ask_models
+from quorum.research.experiments.sweep import sweep as outcomes_of
+from quorum.reports.measures.outcome import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
+from quorum.reports.pages.page import write_page
+from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, figure, outcome_columns
+from quorum.reports.pages.tables import write_csv
+from quorum.research.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
+from quorum.research.luck.verdict import LIMITS, Verdict, explained
+from quorum.schemas.book.book import Book
+from quorum.storage.book.files import build_book
+from quorum.storage.newfolder import NewFolder
+from quorum.storage.study import STUDY, Study, StudyRow
+from quorum.storage.trials import record_trials
+
+TABLE, PAGE = "sweep.csv", "sweep.html"
+
+
+def run_sweep(
+    data: dict[str, Any], path: Path, settings: Sequence[Setting], sources: Sources, folder: Path, workers: int
+) -> tuple[list[Outcome], Verdict]:
+    """Run a sweep with a progress bar, log its trials, judge its best row and write its folder.
+
+    `data` are the book's settings as the file `path` would contain them. After Ctrl-C, only finished outcomes count.
+    """
+    build = partial(build_book, path=path)
+    book, of_models = build(data), []
+    if sources.cassette is not None:
+        stopping = threading.Event()
+        with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked:
+            of_models = ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
+    outcomes: list[Outcome] = []
+    running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
+    with closing(running), suppress(KeyboardInterrupt), fetch_progress("settings", len(settings)) as advance:
+        for outcome in running:
+            outcomes.append(outcome)
+            advance(1)
+    pa.default_memory_pool().release_unused()  # the verdict needs the room that the market data had
+    record_trials(outcome.trial for outcome in outcomes)
+    choice = choice_of_sweep(book, outcomes)
+    verdict = choice.verdict() if choice else NO_RESULT
+    verdict = replace(verdict, caveats=(*verdict.caveats, *of_models))
+    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN, STUDY)) as new:
+        write_choice(choice, new.path)
+        write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
+        write_sweep_page(book, outcomes, verdict, new.path / PAGE)
+        rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
+        caveats = [*verdict.caveats, *sweep_caveats(outcomes)]
+        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows))).write(new.path)
+        new.publish()
+    return outcomes, verdict
+
+
+def _study_row(outcome: Outcome) -> StudyRow:
+    note = "" if outcome.traded_to_the_end else "stopped early" if outcome.fills else "never traded"
+    return StudyRow(dict(outcome.setting), dict(outcome.metrics), outcome.failure or note)
+
+
+def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:
+    """Write the page with the settings and their results. Failed settings are counted and left out."""
+    done = ranked(outcomes)
+    context = {
+        "book": book.name,
+        "currency": book.currency,
+        "settings": len(outcomes),
+        "failed": len(outcomes) - len(done),
+        "places": list(done[0].setting) if done else [],
+        "rows": done[:MAX_ROWS],
+        "largest": max((abs(outcome.metrics.get("total_return_pct") or 0) for outcome in done[:MAX_ROWS]), default=0)
+        or 1,
+        "stopped": sum(not outcome.traded_to_the_end for outcome in done),
+        "sweep_caveats": [*verdict.caveats, *sweep_caveats(outcomes)],
+        "conclusion": {"sentence": verdict.sentence, "figures": list(explained(verdict)), "limits": LIMITS},
+        "how_ranked": HOW_RANKED,
+        "mark": STOPPED,
+    }
+    write_page("sweep", path, figure([outcome for outcome in outcomes if not outcome.failure]), context)

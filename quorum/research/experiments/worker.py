@@ -1,0 +1,124 @@
+"""Runs one backtest in a worker process, on this machine or on a node of a cluster.
+
+A job has digests of everything besides its book that the result depends on: code, market data and recorded answers.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+from contextlib import suppress
+from functools import cache
+from hashlib import sha256
+from importlib.metadata import PackageNotFoundError, version
+from pathlib import Path
+from socket import gethostname
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+import quorum
+from quorum.connectors.files.plain import file_sha256
+from quorum.replay.settings import Sources
+from quorum.research.experiments.sweep import SharedData, archive_settings
+from quorum.reports.measures.outcome import Outcome
+from quorum.research.experiments.votes import VoteLog
+from quorum.schemas.book.book import Book, decode_book
+from quorum.schemas.errors import QuorumError
+from quorum.archive.reader.sources import open_archive
+from quorum.storage.cassette import SUFFIX
+
+STDERR = 2
+
+
+class Job(NamedTuple):
+    """An encoded book and its inputs, with the digests that the worker must find."""
+
+    book: bytes
+    sources: Sources
+    code: str
+    data: str
+    timeout_s: int
+    warm_from_ns: int = 0
+    answers: str = ""
+    scores_votes: bool = False
+
+    @property
+    def key(self) -> str:
+        """Identifies the result. The book contains its own code and prompt, and the digests of its models' files."""
+        return sha256(f"{self.code}{self.data}{self.scores_votes}".encode() + self.book).hexdigest()
+
+
+_loaded: dict[tuple[object, ...], SharedData] = {}
+"""The data of this process's last job. Jobs come sorted by their data."""
+
+
+def backtest(job: Job) -> Outcome:
+    """Return the outcome of a job, which names any failure. End the process if the job takes too long."""
+    faulthandler.dump_traceback_later(job.timeout_s, exit=True, file=STDERR)  # works inside compiled code, too
+    try:
+        if job.code != code_digest():
+            return failure(f"Quorum or its libraries differ on {gethostname()}; install the same versions everywhere")
+        book = decode_book(job.book)
+        log = VoteLog(book) if job.scores_votes else None
+        outcome = _shared_data(job, book).outcome(book, {}, log)
+        return replace(outcome, votes=log.votes()) if log else outcome
+    except QuorumError as error:
+        return failure(str(error))
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever a row raises, the others go on
+        return failure(f"{type(error).__name__}: {error}")
+    finally:
+        faulthandler.cancel_dump_traceback_later()
+
+
+def failure(why: str) -> Outcome:
+    """Return the outcome of a row that failed."""
+    return Outcome(setting={}, failure=why)
+
+
+def _shared_data(job: Job, book: Book) -> SharedData:
+    sources = job.sources
+    key = sources, job.data, job.answers, book.name, archive_settings(book)  # commands are read by the book's name
+    if key not in _loaded:
+        _loaded.clear()
+        shared = SharedData(sources, book, job.warm_from_ns)
+        if data_digest(sources, job.warm_from_ns, book) != job.data:
+            raise QuorumError(f"{sources.archive}: changed during the experiment, or differs on {gethostname()}")
+        if job.answers not in cassette_history(sources.cassette):
+            raise QuorumError(f"{sources.cassette}: changed during the experiment, or differs on {gethostname()}")
+        _loaded[key] = shared
+    return _loaded[key]
+
+
+LIBRARIES = ("numpy", "numba", "textblob", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
+"""Libraries whose version may change what a voter or a user's model answers."""
+
+
+@cache
+def code_digest() -> str:
+    """Return a digest of all that a replay runs. Unlike `this_software`, it covers exchange, voters and metrics."""
+    digest = sha256()
+    for package in "schemas agents strategies connectors archive storage replay reports research/experiments".split():
+        root = Path(quorum.__file__).parent / package
+        for path in sorted(root.rglob("[!.]*")):
+            if path.is_file() and "__pycache__" not in path.parts:
+                digest.update(f"{path.relative_to(root).as_posix()}{file_sha256(path)}".encode())
+    for name in LIBRARIES:
+        with suppress(PackageNotFoundError):
+            digest.update(f"{name} {version(name)}".encode())
+    return digest.hexdigest()
+
+
+def data_digest(sources: Sources, warm_from_ns: int, book: Book) -> str:
+    """Return a digest of a time span and the files that a book reads in it or may warm up on. Raises ArchiveError."""
+    span = sources.start_ns, sources.end_ns, warm_from_ns
+    archive = open_archive(sources.archive, book, warm_from_ns, sources.end_ns)
+    files = [(each.kind, each.sha256) for each in archive.inputs()]
+    return sha256(repr((span, files, sorted(archive.refused.items()))).encode()).hexdigest()
+
+
+def cassette_history(cassette: Path | None) -> list[str]:
+    """Return a digest of each state that a cassette has been in, oldest first. Every recording adds one file."""
+    history = [""]
+    for path in sorted(cassette.glob(f"*{SUFFIX}")) if cassette else ():
+        history.append(sha256(f"{history[-1]}{file_sha256(path)}".encode()).hexdigest())
+    return history

@@ -1,0 +1,61 @@
+"""`quorum.features`: the columns that a book's `@model` receives, to train it on."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import date
+
+import numpy as np
+import pyarrow as pa
+from msgspec.structs import replace
+
+from quorum.agents.series.loading import require_series
+from quorum.connectors.environment import keys_restored
+from quorum.connectors.files.code import read_source
+from quorum.connectors.files.consent import admit
+from quorum.replay.past import Past
+from quorum.research.backtest import sources_of
+from quorum.research.books import BookLike, Location, changed_settings
+from quorum.research.table import Table
+from quorum.schemas.errors import ArchiveError, BookError
+from quorum.archive.reader.sources import open_archive
+from quorum.storage.book.files import build_book
+from quorum.storage.rundir import BOOK
+from quorum.strategies.model.features import FeatureRows, complete
+
+
+@keys_restored()
+def features(
+    book: BookLike,
+    *,
+    rule: Location | None = None,
+    params: Mapping[str, float] | None = None,
+    archive: Location | None = None,
+    start: str | date | None = None,
+    end: str | date | None = None,
+    **changes: object,
+) -> Table:
+    """Return the rows that a replay would pass to the book's `@model`, whose files need not exist yet.
+
+    The columns are the fields of `bar`, and then the model's features. Rows are in order of time, so instruments
+    alternate. The arguments are those of `quorum.replay`. Raises QuorumError if the book or the archive cannot be used.
+    """
+    data, path = changed_settings(book, rule, params, changes, archive)
+    match data:
+        case {"strategy": {"rule": str(name)} as strategy} if name.endswith(".py") and path.name != BOOK:
+            code = replace(read_source(path.parent / name), files=())
+            admit({path.parent / name: code})
+        case _:
+            raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
+    built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
+    sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code, may_compile=True)
+    made.values, made.forming = Past(sources.archive, built, sources.start_ns).state_of(made.graph, made.evaluate)
+    source, rows = open_archive(sources.archive, built, sources.start_ns, sources.end_ns), []
+    made.expect(source.corporate_actions())
+    for frame in source.frames():
+        require_series(made.graph, frame)
+        rows.append(complete(made.advance(frame)))
+    if not any(map(len, rows)):
+        raise ArchiveError(f"{sources.archive}: has too few bars for all features to get a value; use a longer period")
+    bar, named = made.columns(np.concatenate(rows))
+    return Table(pa.table(bar._asdict() | named))

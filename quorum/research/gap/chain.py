@@ -1,0 +1,178 @@
+"""Splits the difference between a live session and its backtest by a chain of replays that each change one thing.
+
+The first replay is the backtest, and the last must repeat the session's orders and accounts. Each amount is the
+difference between two neighbors, so the amounts add up exactly. docs/comparing.md explains the steps and their limits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator, Mapping
+from decimal import Decimal, localcontext
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.agents.common.money import CONTEXT, ZERO, plain
+from quorum.research.gap.account import Account, Changed, changes
+from quorum.research.gap.host import Host
+from quorum.research.gap.inputs import Inputs, Voters
+from quorum.research.gap.session import PARTS, Compared, Session, Step
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.model import model_of
+from quorum.schemas.errors import DivergedError
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import OrderRejected
+from quorum.archive.reader.files import Place
+from quorum.strategies.runtime import live
+
+
+class Link(msgspec.Struct, frozen=True):
+    """One step of the chain."""
+
+    name: str
+    label: str
+    amount: Decimal
+    profit: Decimal
+    """Profit of this step's replay."""
+    orders: list[Changed]
+    """Their amounts add up to the step's."""
+    filled: tuple[int, int]
+    """Number of orders with a fill, before and after this step."""
+
+
+class Part(msgspec.Struct, frozen=True):
+    """One cause of the gap. A negative amount made the session worse than its backtest."""
+
+    amount: Decimal
+    steps: list[Link]
+
+
+class Gap(msgspec.Struct, frozen=True, kw_only=True):
+    """A session against its backtest. Profits are after costs and without deposits; times are in ns."""
+
+    book: str
+    currency: str
+    capital: Decimal
+    start: int
+    end: int
+    backtest: Decimal
+    live: Decimal
+    gap: Decimal
+    parts: dict[str, Part]
+    market_events: Compared | None
+    """Null without a reference archive; the data part is then not measured."""
+    caveats: list[str]
+
+
+def split_gap(
+    run: Path,
+    archive: Place | None = None,
+    code: Collection[Code] = (),
+    advance: Callable[[int], None] = lambda _: None,
+) -> Gap:
+    """Compare the export of a live book with its backtest on `archive`. `advance(1)` is called after each `Step`.
+
+    The book's files run only if they are trusted or among `code`. Raises QuorumError.
+    """
+    session = Session(run)
+    inputs, voters, runtime = Inputs(session, archive), Voters(session), live(code)
+    idle, accounts = _idle_steps(session, inputs), dict[Step, Account]()
+    with localcontext(CONTEXT):
+        for step in (Step.REPORTS, *list(Step)[:-1]):  # first the one that can fail
+            host = None if step in idle else Host(session, inputs, voters, runtime, step)
+            accounts[step] = host.account() if host else accounts[Step(step - 1)]
+            if step is Step.REPORTS and not _repeats(session, accounts[step]):
+                raise DivergedError(
+                    f"{run}: this version of Quorum does not repeat the session's orders and accounts; `quorum audit`"
+                    " shows the first difference, or the release to use"
+                )
+            advance(1)
+        backtest, ended = accounts[Step.BACKTEST].profit, accounts[Step.REPORTS].profit
+        return Gap(
+            book=session.book.name,
+            currency=session.book.currency,
+            capital=session.book.cash,
+            start=session.start,
+            end=session.end,
+            backtest=backtest,
+            live=ended,
+            gap=plain(ended - backtest),
+            parts={name: _part(steps, session, accounts) for name, steps in PARTS.items()},
+            market_events=inputs.compared,
+            caveats=[*_of_inputs(session, inputs.compared, voters), *_of_accounts(accounts)],
+        )
+
+
+def _idle_steps(session: Session, inputs: Inputs) -> set[Step]:
+    """Return the steps for which the session has nothing to change. They need no replay."""
+    asks = any(book.analysts.models for book in session.books.values())
+    needed = {
+        Step.DATA: inputs.compared is not None,
+        Step.COMMANDS: Step.COMMANDS in map(inputs.first_step, session.entries),
+        Step.VERDICTS: asks,
+        Step.VERDICT_DELAYS: asks or any(map(model_of, session.books.values())),
+        Step.FUNDING: session.has_real_funding,
+        Step.REJECTIONS: bool(session.journaled(OrderRejected)),
+    }
+    return {step for step, is_needed in needed.items() if not is_needed}
+
+
+def _repeats(session: Session, account: Account) -> bool:
+    positions = {each.instrument: each for each in session.derived(PositionChanged)}
+    logged: list[Event] = [*session.orders, *positions.values()]
+    replayed: list[Event] = [*account.orders.values(), *account.positions.values()]
+    return [replace(each, seq=0) for each in logged] == [replace(each, seq=0) for each in replayed]
+
+
+def _part(steps: Mapping[Step, str], session: Session, accounts: Mapping[Step, Account]) -> Part:
+    units = {name: unit for step in Step for name, unit in accounts[step].units.items()}
+    links = []
+    for step, label in steps.items():
+        before, after = accounts[Step(step - 1)], accounts[step]
+        orders = changes(before, after, units, session.book.features.bar_s * NS_PER_S, session.end)
+        amount, filled = plain(after.profit - before.profit), (before.filled(), after.filled())
+        links.append(Link(step.name.lower(), label, amount, after.profit, orders, filled))
+    return Part(plain(sum((link.amount for link in links), ZERO)), links)
+
+
+def _of_inputs(session: Session, compared: Compared | None, voters: Voters) -> Iterator[str]:
+    if compared is None:
+        yield "Missing and late data are not measured: the backtest read the session's own data. Add --archive."
+    elif compared.only_live:
+        yield (
+            f"The archive lacks {compared.only_live:,} of the session's market events, or has them under other ids."
+            " They count as data, and so do their delays."
+        )
+    if borrowed := max(voters.borrowed.values(), default=0):
+        yield (
+            f"Up to {borrowed:,} questions per replay got an outside model's live answer to a different prompt."
+            " How the model would have reacted to the difference is not measured."
+        )
+    if unanswered := max(voters.unanswered.values(), default=0):
+        yield (
+            f"Up to {unanswered:,} questions per replay have no answer, because the outside model failed or was not"
+            " asked live. They count as HOLD in the backtest too, so their cost is not measured."
+        )
+    if any(map(model_of, session.books.values())):
+        yield "Every replay uses the live predictions of the book's @model, so other data does not change them."
+
+
+def _of_accounts(accounts: Mapping[Step, Account]) -> Iterator[str]:
+    ended = accounts[Step.REPORTS]
+    if failed := [step.name.lower() for step in Step if accounts[step].has_rule_failed]:
+        yield f"The book's rule failed, and gave no more signals, in these replays: {', '.join(failed)}."
+    if refused := {command for account in accounts.values() for command in account.refused} - ended.refused:
+        yield (
+            f"Some replays refused {len(refused):,} of the commands that the session followed, because their state"
+            " differed. The effect shows in the step from which they are followed, not under decisions."
+        )
+    if ended.profit != accounts[Step.REJECTIONS].profit:
+        yield (
+            "The last step of fills is not split further: partial and missed fills, stops that triggered at other"
+            " times, liquidations, outside trades, and delays that the reports do not show."
+        )
+    ends = accounts[Step.BACKTEST], ended
+    if held := sorted({name for account in ends for name, each in account.positions.items() if each.quantity}):
+        yield f"Open positions count at the last price, without the cost of closing them: {', '.join(held)}."

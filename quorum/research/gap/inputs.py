@@ -1,0 +1,162 @@
+"""What each replay of the chain reads: market data, texts, commands, the clock and verdicts, from reference or session.
+
+Questions are answered by built-in voters and from the session's verdicts. No model is ever called.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from quorum.agents.common.frame import Frame
+from quorum.agents.common.snapshot import NEVER
+from quorum.connectors.voters import offline_voters
+from quorum.replay.cassette.gateway import answered, as_answer_to, failed
+from quorum.replay.cassette.recorded import Verdict
+from quorum.replay.engine import RANK_OF
+from quorum.research.gap.session import (
+    Compared,
+    Counterparts,
+    Market,
+    Session,
+    Step,
+    Timed,
+    live_rank,
+    on_time,
+    ranked,
+)
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, HistoryGiven
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.schemas.events.execution import FundingPaid
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    PromptPart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictRequested,
+    requests_of,
+)
+from quorum.archive.reader.files import Place
+from quorum.archive.reader.sources import open_archive
+
+Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken | SeriesPublished
+
+
+class Inputs:
+    """The inputs of all steps. Without an archive, the session's own data is the reference."""
+
+    def __init__(self, session: Session, archive: Place | None) -> None:
+        """Read the session's period from the archive. Raises ArchiveError if it has no market data for it."""
+        self._session = session
+        self._reference = self._on_time = ranked(session.market.frame)
+        self._published: list[Event] = [each for each in session.entries if isinstance(each, Published)]
+        self.compared: Compared | None = None
+        if archive is not None:
+            book = replace(session.book, instruments=tuple(session.instruments.values()))
+            source = open_archive(archive, book, session.start, session.end + 1)
+            self._reference = ranked(Frame.joined(source.frames(), source.instruments))
+            if not len(self._reference.frame):
+                raise ArchiveError(
+                    f"{archive}: has no market data for the session's period; run `quorum data download`"
+                )
+            self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)
+            self._published = [*source.texts(), *source.funding(), *source.series(), *source.corporate_actions()]
+        self._times = {(type(each), each.id): each.observed_at for each in self._published}
+        self._changed_at_seq = [*session.books, NEVER][1]
+
+    def market(self, step: Step) -> Market:
+        """Return the market data of a step."""
+        if step >= Step.INPUT_DELAYS:
+            return self._session.market
+        return self._on_time if step >= Step.DATA else self._reference
+
+    def events(self, step: Step) -> Iterator[Timed]:
+        """Yield the other inputs of a step that do not answer a question or an order of its replay."""
+        if step < Step.DATA:
+            yield from ((each.observed_at, RANK_OF[type(each)], each) for each in self._published)
+        for entry in self._session.entries:
+            if step < self.first_step(entry):
+                continue
+            if isinstance(entry, Prediction) and step < Step.VERDICT_DELAYS:
+                lasting = replace(entry, expires_at=0) if isinstance(entry, PositionPredicted) else entry
+                yield entry.occurred_at + LATENCY_NS, RANK_OF[type(entry)], lasting
+            elif step < Step.INPUT_DELAYS:
+                yield self._times.get((type(entry), entry.id), entry.observed_at), RANK_OF[type(entry)], entry
+            else:
+                yield entry.observed_at, live_rank(entry), entry
+
+    def first_step(self, entry: Event) -> Step:
+        """Return the first step that reads a journal entry."""
+        if isinstance(entry, ClockTicked | BacklogFound):
+            return Step.INPUT_DELAYS
+        is_warm_up = isinstance(entry, HistoryGiven) and entry.seq < self._changed_at_seq
+        if is_warm_up or entry.seq == self._session.first_seq or isinstance(entry, Prediction):
+            return Step.BACKTEST
+        if isinstance(entry, Published):
+            return Step.DATA
+        if isinstance(entry, Command):
+            return Step.COMMANDS
+        is_real_funding = isinstance(entry, FundingPaid) and self._session.has_real_funding
+        return Step.FUNDING if is_real_funding else Step.REPORTS
+
+
+class Voters:
+    """The voters of all steps."""
+
+    def __init__(self, session: Session) -> None:
+        """Index the session's questions, and the first verdict on each."""
+        self._end = session.end
+        requests = list(requests_of(session.derived(QuestionAsked)).values())
+        self._requests = Counterparts(requests, "model", "instrument", "trigger")
+        self._verdicts = {each.request_id: each for each in reversed(session.entries) if isinstance(each, Verdict)}
+        self._searches = Counterparts(session.derived(PassagesRequested), "key")
+        self._found = {each.cause: each for each in reversed(session.entries) if isinstance(each, PassagesRetrieved)}
+        self.borrowed: Counter[Step] = Counter()
+        """Questions to outside models that got the answer to a prompt with other contents."""
+        self.unanswered: Counter[Step] = Counter()
+        """Questions to outside models for which the session has no answer."""
+
+    def passages(self, request: PassagesRequested, step: Step) -> list[Timed]:
+        """Return what the session's search found, or nothing if it has no such result."""
+        asked = self._searches.find(request, request.deadline_at - request.observed_at)
+        if not (asked and (live := self._found.get(asked.id))):
+            return []
+        at = request.observed_at + (live.observed_at - asked.observed_at) * (step >= Step.VERDICT_DELAYS)
+        return [(at, RANK_OF[PassagesRetrieved], request.answer(at, live.passages, live.failure))]
+
+    def answer(self, request: VerdictRequested, book: Book, step: Step) -> list[Timed]:
+        """Return the verdict on a request, or nothing if it never arrives."""
+        asked = self._requests.find(request, request.deadline_at - request.observed_at)
+        live = self._verdicts.get(asked.id) if asked else None
+        is_same = asked is not None and _contents(asked) == _contents(request)
+        voter, latency_ms = offline_voters(book).get(request.model), book.models[request.model].latency_ms
+        if voter is None:
+            has_answer = live is not None and not isinstance(live, VerdictFailed)
+            self.borrowed[step] += has_answer and not is_same
+            self.unanswered[step] += not has_answer and request.deadline_at <= self._end
+            verdict = as_answer_to(live, request) if live else failed(request, "not_recorded", latency_ms)
+        elif live and (is_same or isinstance(live, VerdictFailed)) and step >= _first_step(live):
+            verdict = as_answer_to(live, request)
+        else:
+            within_s = (request.deadline_at - request.observed_at) / NS_PER_S
+            verdict = answered(request, voter.answer(request, within_s), latency_ms)
+        if asked is None or step < Step.VERDICT_DELAYS:
+            return [(request.observed_at + latency_ms * NS_PER_MS, RANK_OF[type(verdict)], verdict)]
+        return [(request.observed_at + live.observed_at - asked.observed_at, live_rank(live), verdict)] if live else []
+
+
+def _first_step(verdict: Verdict) -> Step:
+    return Step.VERDICT_DELAYS if isinstance(verdict, VerdictFailed) and verdict.reason == "timeout" else Step.VERDICTS
+
+
+def _contents(request: VerdictRequested) -> list[PromptPart]:
+    return [part if isinstance(part, InstructionPart) else replace(part, observed_at=0) for part in request.prompt]

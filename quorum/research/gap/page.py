@@ -1,0 +1,99 @@
+"""Shows a gap: rounded amounts that still add up, and a page with a waterfall and the orders behind each step."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from pathlib import Path
+from typing import NamedTuple
+
+from quorum.display.formats import number, price, signed
+from quorum.reports.pages.page import write_page
+from quorum.research.gap.account import Changed, Traded
+from quorum.research.gap.chain import Gap
+
+MAX_ORDERS = 200
+"""Maximum number of orders that the page lists for a step."""
+SMALL_CAPITAL = 100
+"""Below it, the book's currency is taken to be a coin, for which two decimals are too few."""
+
+
+class Row(NamedTuple):
+    """A row of the table: a total, a part, or a step of the part above it."""
+
+    label: str
+    amount: Decimal
+    text: str
+    orders: list[Changed] | None = None
+    """Set for a step."""
+
+
+def rows(gap: Gap) -> Iterator[Row]:
+    """Yield the rows from backtest to live. Profits are rounded before they are subtracted, so the cents add up."""
+    decimals = _decimals(gap)
+
+    def row(label: str, before: Decimal, after: Decimal, orders: list[Changed] | None = None) -> Row:
+        amount = round(after, decimals) - round(before, decimals)
+        return Row(label, amount, signed(amount, decimals), orders)
+
+    profit = gap.backtest
+    yield row("backtest", Decimal(0), profit)
+    for name, part in gap.parts.items():
+        if name == "data" and gap.market_events is None:
+            yield Row(name, part.amount, "not measured")
+            continue
+        yield row(name, profit, part.steps[-1].profit)
+        for step in part.steps:
+            yield row(step.label, profit, step.profit, step.orders)
+            profit = step.profit
+    yield row("live", Decimal(0), gap.live)
+
+
+def headline(gap: Gap) -> str:
+    """Return the result in one sentence."""
+    backtest, *parts, live = (row for row in rows(gap) if row.orders is None)
+    amount, largest = live.amount - backtest.amount, max(parts, key=lambda row: abs(row.amount))
+    if not largest.amount:
+        return "Live made the same as its backtest."
+    size = f"{number(abs(amount), _decimals(gap))} {gap.currency} {'less' if amount < 0 else 'more'}"
+    return f"Live made {size} than its backtest; the largest part is {largest.label} ({largest.text})."
+
+
+def remarks(gap: Gap) -> Iterator[str]:
+    """Yield what a reader needs to know to judge the amounts."""
+    steps = [(step.label, *step.filled) for part in gap.parts.values() for step in part.steps]
+    if causes := "; ".join(f"{signed(new - old, 0)} from {label}" for label, old, new in steps if new != old):
+        yield f"The backtest filled {steps[0][1]:,} orders and the session {steps[-1][2]:,}: {causes}."
+    yield "Each step includes its effects on later trades. In another order, the parts could differ, but not their sum."
+    if found := gap.market_events:
+        yield (
+            f"The session missed {found.only_reference:,} of the archive's {found.shared + found.only_reference:,}"
+            f" market events, saw {found.different:,} with other values, and {found.only_live:,} that are not in it."
+        )
+    yield from gap.caveats
+
+
+def traded(side: Traded | None) -> str:
+    """Describe one side of a changed order."""
+    if side is None:
+        return "nothing"
+    paid = f"paid {price(side.cost)}"
+    return f"{price(abs(side.quantity))} at {price(side.price)}, {paid}" if side.quantity else paid
+
+
+def write_gap(gap: Gap, path: Path) -> None:
+    """Write the page, which works offline."""
+    table = list(rows(gap))
+    bars = [row for row in table if row.orders is None]
+    chart = {
+        "labels": [bar.label for bar in bars],
+        "amounts": [float(bar.amount) for bar in bars],
+        "texts": [bar.text for bar in bars],
+    }
+    texts = {"headline": headline(gap), "remarks": list(remarks(gap)), "traded": traded, "decimals": _decimals(gap)}
+    path.parent.mkdir(parents=True, exist_ok=True)
+    write_page("gap", path, chart, {"gap": gap, "rows": table, "max_orders": MAX_ORDERS, **texts})
+
+
+def _decimals(gap: Gap) -> int:
+    return 8 if gap.capital < SMALL_CAPITAL else 2

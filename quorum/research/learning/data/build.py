@@ -1,0 +1,98 @@
+"""Builds a folder of examples from runs and files of labeled texts."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.display import formats
+from quorum.connectors.files.plain import file_sha256
+from quorum.connectors.store.protocol import S3_PREFIX, place_of
+from quorum.research.learning.data.concepts import concept_examples
+from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
+from quorum.research.learning.data.headlines import headline_examples
+from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
+from quorum.research.learning.data.splitting import default_starts, split_examples
+from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.errors import ArchiveError
+from quorum.archive.reader.sources import open_archive
+from quorum.storage.log import log_sha256_of
+from quorum.storage.newfolder import check_new
+from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.rundir import RunDir
+
+SOURCE_DIGITS = 16
+
+
+class Recipe(NamedTuple):
+    """What examples are made from, and where they are split. Times are in ns."""
+
+    runs: Sequence[Path] = ()
+    labeled: Sequence[Path] = ()
+    labeled_until: int = 0
+    teacher: str = ""
+    """Model whose answers label the questions, instead of their outcomes."""
+    horizon_ms: int = 3_600_000
+    starts: tuple[int, int] | None = None
+    """Start of the validation and of the test period; by default, each has a tenth of the dated examples."""
+
+
+def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = lambda: None) -> Manifest:
+    """Write a new folder of examples. Raises ArchiveError, and writes nothing, if a split would be empty."""
+    check_new(out)
+    found: list[Example | None] = []
+    sources: dict[str, str] = {}
+    for path in recipe.labeled:
+        source = file_sha256(path)[:SOURCE_DIGITS]
+        sources[source] = path.name
+        found += headline_examples(path, source, recipe.labeled_until)
+        on_source()
+    for root in recipe.runs:
+        run = RunDir(root)
+        if run.log_mode() != "full":
+            raise ArchiveError(f"{root}: is not a run with a full log; replay a book with --log full")
+        source = log_sha256_of(root)[:SOURCE_DIGITS]
+        sources[source] = run.book().name
+        found += _of_run(run, source, recipe)
+        on_source()
+    examples = [example for example in found if example is not None]
+    validation_from, test_from = recipe.starts or default_starts(examples)
+    splits, dropped = split_examples(examples, validation_from, test_from)
+    dropped["no price after the horizon"] = len(found) - len(examples)
+    for split in SPLITS:
+        if not splits[split]:
+            times = [example.at for example in examples if example.at]
+            span = f", from {formats.moment(min(times))} to {formats.moment(max(times))}" if times else ""
+            raise ArchiveError(
+                f"none of {len(examples):,} examples{span} is left for the {split} split; add data, or move the splits"
+            )
+        if split != "test":
+            splits[split] = [replace(example, request=None) for example in splits[split]]
+    manifest = Manifest(
+        horizon_ms=recipe.horizon_ms,
+        sources=sources,
+        validation_from=validation_from,
+        test_from=test_from,
+        dropped=dict(sorted((+dropped).items())),
+    )
+    return write_examples(out, splits, manifest)
+
+
+def _of_run(run: RunDir, source: str, recipe: Recipe) -> Iterator[Example | None]:
+    if recipe.teacher:
+        yield from teacher_examples(run, source, recipe.teacher)
+        return
+    yield from outcome_examples(run, source, recipe.horizon_ms * NS_PER_MS)
+    yield from explanation_examples(run, source)
+    if (replayed := Replayed.read(run.root)) is None:  # a live session's folder names no archive
+        return
+    is_remote = replayed.archive.startswith(S3_PREFIX)
+    places = [place_of(replayed.archive)] if is_remote else local_places(replayed.archive, run.root)
+    if not places:
+        raise ArchiveError(f"{run.root}: its archive {replayed.archive} is gone; restore it, or replay the book again")
+    book = run.book()
+    archive = open_archive(places[0], book, replayed.start_ns, replayed.end_ns)
+    yield from concept_examples(archive.unsplit_frames(), book.features.bar_s, source)

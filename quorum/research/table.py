@@ -1,0 +1,125 @@
+"""Arrow tables that convert to pandas and polars, and how results are displayed in a terminal or a notebook."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from html import escape
+from importlib import import_module
+from types import ModuleType
+from typing import Any
+
+import pyarrow as pa
+
+from quorum.display.formats import NOTHING, price
+from quorum.display.output import visible
+from quorum.reports.explain.evidence import shorten
+from quorum.reports.pages.tables import TIME, Columns, T, arrow_table
+
+SHOWN_ROWS = 30
+CELL_CHARS = 48
+_MICROS = pa.timestamp("us", tz="UTC")
+
+
+class Table:
+    """An Arrow table with `to_pandas()` and `to_polars()`. All other methods are those of `pyarrow.Table`.
+
+    It wraps pyarrow's class, which has no `to_polars` and cannot be extended.
+    """
+
+    def __init__(self, arrow: pa.Table) -> None:
+        """Cut times to microseconds: without pandas, pyarrow refuses to convert finer ones to `datetime`."""
+        fields = [field.with_type(_MICROS) if field.type == TIME else field for field in arrow.schema]
+        self._arrow = arrow.cast(pa.schema(fields), safe=False)
+
+    @classmethod
+    def of(cls, columns: Columns[T], items: Iterable[T]) -> Table:
+        """Return a table with a row for each item."""
+        return cls(arrow_table(columns, items))
+
+    def to_arrow(self) -> pa.Table:
+        """Return the `pyarrow.Table` itself."""
+        return self._arrow
+
+    def to_pandas(self, **options: Any) -> Any:
+        """Return a pandas DataFrame. The options are pyarrow's."""
+        _optional("pandas")
+        return self._arrow.to_pandas(**options)
+
+    def to_polars(self) -> Any:
+        """Return a polars DataFrame."""
+        return _optional("polars").DataFrame(self._arrow)
+
+    def __arrow_c_stream__(self, requested_schema: object = None) -> object:
+        return self._arrow.__arrow_c_stream__(requested_schema)
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("_"):  # pickle asks before `_arrow` is set
+            raise AttributeError(name)
+        attribute = getattr(self._arrow, name)
+        return (lambda *args, **options: _wrapped(attribute(*args, **options))) if callable(attribute) else attribute
+
+    def __getitem__(self, key: str | slice) -> Any:
+        return _wrapped(self._arrow[key])
+
+    def __len__(self) -> int:
+        return len(self._arrow)
+
+    def __repr__(self) -> str:
+        columns = [[cell.rjust(max(map(len, column))) for cell in column] for column in self._cells()]
+        return "\n".join([*map("  ".join, zip(*columns, strict=True)), *self._omitted()])
+
+    def _repr_html_(self) -> str:
+        head, *rows = zip(*self._cells(), strict=True)
+        body = "".join(f"<tr>{_tagged('td', row)}</tr>" for row in rows)
+        table = f'<table style="white-space: nowrap"><thead><tr>{_tagged("th", head)}</tr></thead>{body}</table>'
+        return table + _tagged("p", self._omitted())
+
+    def _cells(self) -> list[list[str]]:
+        """Return the name and the first values of each column, as text."""
+        first = self._arrow.slice(0, SHOWN_ROWS)
+        return [[name, *map(_cell, first[name])] for name in first.column_names]
+
+    def _omitted(self) -> list[str]:
+        return [f"first {SHOWN_ROWS} of {len(self):,} rows"] if len(self) > SHOWN_ROWS else []
+
+
+class Displayed(ABC):
+    """A result that is displayed as sentences and tables."""
+
+    @abstractmethod
+    def _parts(self) -> Sequence[str | Table]: ...
+
+    def __repr__(self) -> str:
+        return "\n\n".join(visible(str(part)) for part in self._parts())
+
+    def _repr_html_(self) -> str:
+        return "".join(_tagged("p", [part]) if isinstance(part, str) else part._repr_html_() for part in self._parts())
+
+
+def _wrapped(result: object) -> object:
+    return Table(result) if isinstance(result, pa.Table) else result
+
+
+def _optional(name: str) -> ModuleType:
+    try:
+        return import_module(name)
+    except ModuleNotFoundError as error:
+        if error.name != name:
+            raise
+        raise ModuleNotFoundError(f"{name} is not installed; run pip install {name}", name=name) from None
+
+
+def _cell(value: pa.Scalar) -> str:
+    if not value.is_valid:
+        return NOTHING
+    if pa.types.is_timestamp(value.type):
+        return f"{value.as_py():%Y-%m-%d %H:%M:%S}"
+    if pa.types.is_floating(value.type):
+        return price(value.as_py())
+    return visible(shorten(str(value.as_py()), CELL_CHARS))
+
+
+def _tagged(tag: str, texts: Sequence[str]) -> str:
+    """Return each text as an HTML element. Reasons quote models and news, so all text is escaped."""
+    return "".join(f"<{tag}>{escape(text)}</{tag}>" for text in texts)

@@ -1,0 +1,239 @@
+"""Writes a new book: the few settings that most people change, or the same book with every setting."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from pathlib import Path
+from textwrap import dedent
+from typing import Any
+
+import msgspec
+import yaml
+
+from quorum.connectors.files.calendars import with_calendars
+from quorum.connectors.files.docstrings import setting_docs
+from quorum.connectors.files.strictyaml import parse_yaml
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.display.output import json_text
+from quorum.schemas.book.instrument import implied_by
+from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import BookError, FileAccess
+from quorum.schemas.jsonschema import Schema
+from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.reading import reading
+
+SCHEMA_FILE = "book.schema.json"
+"""Written beside the book, so that editors find it offline and wherever the folder is moved."""
+MAX_LINES = 30
+"""Longest starter book. Instruments that would make it longer are listed in a file of their own."""
+COMMENT_COLUMN = 32
+ABOUT_INSTRUMENTS = "with the step of a quantity; `shortable: false` drops all shorts"
+MODES = {
+    "consensus": "enter when vote and rule agree, exit when the vote turns",
+    "override": "like consensus, but a very confident vote acts at once",
+    "advisory": "the rule trades; the vote may veto an entry",
+}
+VOTERS = {
+    "vader": "tone of the texts, by a lexicon for social media",
+    "textblob": "tone of the texts, by a lexicon of adjectives",
+    "trend": "moving averages, RSI and returns",
+}
+HOSTED_EXAMPLE = "  # mine: {kind: openai, model_id: MODEL}   (or anthropic, bedrock, local, python)"
+
+Line = tuple[str, str]
+"""A line of YAML and its comment."""
+
+
+def book_yaml(
+    name: str,
+    fitted: Fitted,
+    mode: str,
+    archive: str,
+    *,
+    file: str,
+    rule: str = "",
+    title: str = "",
+    full: bool = False,
+    has_portfolio: bool = False,
+    schema: str = SCHEMA_FILE,
+) -> str:
+    """Return the YAML of a book. Raises BookError if the arguments make no valid book; `rule` is not checked.
+
+    With a rule and without a mode, the rule trades alone. All instruments are listed; see `shortened`.
+    """
+    if mode and mode not in MODES:
+        raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
+    votes = bool(mode) or rule in ("", "portfolio_vote")
+    text = _text(
+        *_account(name, fitted, archive),
+        *_strategy((mode or "consensus") if votes else "", rule),
+        *(_voters(has_texts=fitted.has_texts) if votes else ()),
+        *_limits(fitted, has_portfolio=has_portfolio),
+    )
+    with reading(Path(file)):  # it may have too many instruments
+        written = parse_yaml(text)
+    book = parse_book(with_calendars(written) | {"strategy": written["strategy"] | {"rule": "ema_cross"}})
+    if full:
+        values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
+        text = _text(*_every_setting(book_schema(setting_docs()), values, written))
+    about = f"{title} Run it: quorum replay {file}" if title else f"Run it: quorum replay {file}"
+    more = "" if full or title else "   (`quorum new --full` writes every other setting)"
+    return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"
+
+
+def shortened(path: Path, text: str) -> dict[Path, str]:
+    """Return the files of a starter book by path: the book, and its instruments if it is too long with them."""
+    if text.count("\n") <= MAX_LINES:
+        return {path: text}
+    listed = path.with_suffix(".instruments.yaml")
+    before, instruments, after = re.split(r"(?m)^instruments:.*\n((?:  - .*\n)+)", text)
+    reference = _text((f"instruments: {_flow(listed.name)}", "the file that lists them"))
+    about = f"# The instruments of {path.name}, {ABOUT_INSTRUMENTS}.\n"
+    return {path: before + reference + after, listed: about + dedent(instruments)}
+
+
+def write_book(files: Mapping[Path, str], *, force: bool) -> None:
+    """Write the files of a book, and the JSON Schema beside them.
+
+    Raises BookError if one exists and `force` is off, or cannot be written.
+    """
+    for path in files:
+        if path.exists() and not force:
+            raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
+    book = next(iter(files))
+    with FileAccess(book, "written", BookError):
+        book.parent.mkdir(parents=True, exist_ok=True)
+        for path, text in {book.with_name(SCHEMA_FILE): json_text(book_schema(setting_docs())), **files}.items():
+            with atomic_write(path) as part:
+                part.write_text(text, encoding="utf-8")
+
+
+def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
+    fast, slow = fitted.averages
+    yield f"name: {_flow(name)}", ""
+    yield "defaults: recommended", "for what is left out: breakers on, time limits scaled to the bars"
+    yield f"archive: {_flow(archive)}", "market data and texts, relative to this file"
+    yield f"currency: {_flow(fitted.currency)}", ""
+    yield "cash: 100000", ""
+    if fitted.periods_per_year != Fitted(()).periods_per_year:
+        yield f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"
+    yield "instruments:", ABOUT_INSTRUMENTS
+    yield from ((f"  - {_flow(_instrument(each))}", "") for each in fitted.instruments)
+    yield f"features: {{bar_s: {fitted.bar_s}, ema_fast: {fast}, ema_slow: {slow}}}", "bar in seconds, averages in bars"
+    checked = {"crash_move_pct": fitted.crash_move_pct} if fitted.crash_move_pct else {}
+    yield f"text: {_flow({'keys': fitted.keys} | checked)}", "use only texts about these; [] uses all"
+
+
+def _instrument(traded: Traded) -> dict[str, object]:
+    """Return an instrument's settings. Spot is not shorted, because no file shows what borrowing costs."""
+    derivative = implied_by(traded.id)
+    settings = traded._asdict() | {"shortable": traded.shortable or bool(derivative)}
+    for unknown in ("tick_size", "calendar"):
+        if not settings[unknown]:
+            del settings[unknown]
+    return settings | (derivative | {"leverage": 1} if derivative else {})
+
+
+def _strategy(mode: str, rule: str) -> Iterator[Line]:
+    """Yield the section `strategy`; without a mode, for a book that has no voters."""
+    yield "strategy:", ""
+    yield f"  mode: {mode or 'advisory'}", MODES.get(mode, "there are no voters, so the rule trades alone")
+    yield f"  rule: {_flow(rule or 'ema_cross')}", "a Python file, or a name from `quorum strategy list`"
+    if rule:
+        yield "  with: {}", "values for the rule's parameters"
+    else:
+        yield "  stop_atr: 10.0", "stop-loss, in average true ranges from the entry"
+        yield "  target_atr: 20.0", "take-profit, in average true ranges from the entry"
+
+
+def _voters(*, has_texts: bool) -> Iterator[Line]:
+    asked = list(VOTERS) if has_texts else ["trend"]
+    yield "models:", "voters that `analysts` may ask; the built-in ones work offline"
+    yield from ((f"  {name}: {{kind: {name}}}", VOTERS[name]) for name in asked)
+    yield HOSTED_EXAMPLE, ""
+    who = "who votes" if has_texts else "there are no texts, so one voter decides on prices"
+    yield f"analysts: {_flow({'models': asked})}", who
+    yield f"consensus: {{agree: {len(asked) // 2 + 1}}}", "votes needed for a signal"
+
+
+def _limits(fitted: Fitted, *, has_portfolio: bool) -> Iterator[Line]:
+    yield "risk:", "in percent of equity"
+    if has_portfolio:
+        yield f"  max_orders_per_day: {max(100, 2 * len(fitted.instruments))}", "entries; enough for two rebalances"
+    else:
+        yield "  order_pct: 20.0", "size of a trade with full conviction"
+    yield f"  max_position_pct: {100.0 if has_portfolio else 25.0}", "per instrument"
+    yield f"  max_exposure_pct: {100.0 if has_portfolio else 50.0}", "all positions together"
+    breakers = {"max_drawdown_pct": 20.0, "max_daily_loss_pct": 2.0, "flash_move_pct": fitted.flash_move_pct}
+    yield f"breakers: {_flow(breakers)}", "block entries; null is off"
+    costs = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}
+    yield f"venue: {_flow(costs | ({} if fitted.has_volume else {'max_volume_pct': None}))}", "simulated costs"
+
+
+def _every_setting(section: Schema, values: dict[str, Any], written: dict[str, Any]) -> Iterator[Line]:
+    """Yield a section's settings: as the short book has `written` them, or else with the `values` that result.
+
+    The settings of a list's or map's entries, and of a section that is off, follow as comments.
+    """
+    settings, is_book = list(settings_in(section).items()), "title" in section
+    if is_book:
+        settings.sort(key=lambda named: bool(settings_in(named[1])))  # plain values before sections
+    for name, setting in settings:
+        value, about = written.get(name, values.get(name)), _comment(setting)
+        if not settings_in(setting):
+            yield f"{name}: {_flow(value)}", about
+            continue
+        is_section = "properties" in setting and value is not None
+        if is_book:
+            yield "", ""
+        yield f"{name}:" if is_section or value else f"{name}: {_flow(value)}", about
+        if is_section:
+            yield from _indented("  ", _every_setting(setting, values[name], written.get(name, {})))
+            continue
+        if isinstance(value, dict):
+            yield from ((f"  {key}: {_flow(entry)}", "") for key, entry in value.items())
+        else:
+            yield from ((f"  - {_flow(entry)}", "") for entry in value or ())
+        yield from _indented("  # ", _blank_form(setting))
+
+
+def _blank_form(section: Schema) -> Iterator[Line]:
+    """Yield the settings of a section, or of one entry of a list or map, with their defaults."""
+    if entry_of(section) is not section:
+        yield "-" if "items" in section else "NAME:", ""
+        yield from _indented("  ", _blank_form(entry_of(section)))
+        return
+    for name, setting in settings_in(section).items():
+        if settings_in(setting):
+            yield f"{name}:", _comment(setting)
+            yield from _indented("  ", _blank_form(setting))
+        else:
+            yield f"{name}: {_flow(setting['default']) if 'default' in setting else 'REQUIRED'}", _comment(setting)
+
+
+def _comment(setting: Schema) -> str:
+    choices = " | ".join(map(_flow, setting.get("enum", ())))
+    return summary_of(setting) + (choices and f" ({choices})")
+
+
+def _indented(prefix: str, lines: Iterator[Line]) -> Iterator[Line]:
+    return ((prefix + line, comment) for line, comment in lines)
+
+
+def _text(*lines: Line) -> str:
+    return "".join(f"{line:{COMMENT_COLUMN}}  # {comment}\n" if comment else f"{line}\n" for line, comment in lines)
+
+
+def _flow(value: object) -> str:
+    """Return a value as YAML on one line, quoted where needed."""
+    if isinstance(value, dict):
+        return f"{{{', '.join(f'{name}: {_flow(each)}' for name, each in value.items())}}}"
+    if isinstance(value, list | tuple):
+        return f"[{', '.join(map(_flow, value))}]"
+    if isinstance(value, Decimal):
+        return f"{value:f}"
+    listed: str = yaml.safe_dump([value], default_flow_style=True, width=1_000_000, allow_unicode=True)
+    return listed.strip()[1:-1]

@@ -1,1 +1,0 @@
-"""The arena: models, prompts and agents on the same data, beside baselines. `research.matrix` runs the backtests."""

@@ -19,8 +19,8 @@ import yaml
 
 from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import Floats
-from quorum.reports.measures.outcome import VoteDay
-from quorum.research.arena import evidence
+from quorum.reports.measures.sweep_outcomes import VoteDay
+from quorum.research.arena import significance
 from quorum.research.luck.verdict import LEVEL
 
 ENTRANTS, SAMPLES = 5, 3
@@ -66,7 +66,7 @@ def write_book(data: Path, folder: Path) -> Path:
 def scored(stakes: Floats, moves: Floats) -> dict[str, Floats]:
     """Score stakes by sample, day and instrument, as a replay would."""
     parts = np.broadcast_arrays(*VoteDay.of(stakes, moves))  # type: ignore[arg-type]
-    return evidence.columns(np.stack([each.sum(axis=2) for each in parts], axis=2))
+    return significance.columns(np.stack([each.sum(axis=2) for each in parts], axis=2))
 
 
 def planted(moves: Floats, random: np.random.Generator) -> Iterator[tuple[str, Floats, Floats]]:
@@ -90,13 +90,16 @@ def rates(moves: Floats, seeds: int) -> dict[tuple[str, str], float]:
     for seed in range(seeds):
         for kind, stakes, market in planted(moves, np.random.default_rng(seed)):
             votes, returns = [scored(each, market) for each in stakes], (stakes * market).mean(axis=3)
-            passed = [(evidence.votes_p_value(each, ENTRANTS) or 0.0) <= LEVEL for each in votes]
+            passed = [(significance.votes_p_value(each, ENTRANTS) or 0.0) <= LEVEL for each in votes]
             counts[kind, "the first predicts"] += passed[0]
             counts[kind, "any predicts"] += any(passed)
-            counts[kind, "any beats another"] += set(evidence.rank_ranges(list(returns))) != {(1, ENTRANTS)}
+            counts[kind, "any beats another"] += set(significance.rank_ranges(list(returns))) != {(1, ENTRANTS)}
             if "coin" in kind or "kept" in kind:
-                accuracy = evidence.share(votes[0]["right"], votes[0]["staked"])
-                for name, one, truth in (("accuracy", accuracy, 50), ("return", evidence.total_return(returns[0]), 0)):
+                accuracy = significance.share(votes[0]["right"], votes[0]["staked"])
+                for name, one, truth in (
+                    ("accuracy", accuracy, 50),
+                    ("return", significance.total_return(returns[0]), 0),
+                ):
                     counts[kind, f"interval of {name} holds"] += bool(
                         one and (one.low or 0) <= truth <= (one.high or 0)
                     )

@@ -37,6 +37,7 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings as ImportSettings
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.voters.lexicons import VADER
 from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -49,7 +50,6 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.archive.reader.sources import open_archive
 
 PER_KIND = 10
 """Items of each kind per market: 200 in total, for ten kinds and two markets."""

@@ -46,7 +46,7 @@ else:  # a commit from before it moved
     globals().update(BAR=_frame.BAR, Frame=_frame.Frame)
 
 if (PACKAGE / "storage").is_dir():
-    from quorum.archive.reader.sources import archived_inputs, open_archive
+    from quorum.archive.reader.archive import archived_inputs, open_archive
     from quorum.storage.log import FileLog
 else:  # a commit from before storage/
     _sources, _log = map(import_module, ("quorum.replay.archive.sources", "quorum.replay.log"))

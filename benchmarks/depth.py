@@ -26,11 +26,11 @@ from quorum.agents.common.frame import QUOTE, TRADE, Frame
 from quorum.agents.common.order import SIGN
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
+from quorum.archive.reader.archive import open_archive
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.execution import OrderFilled, Side
-from quorum.archive.reader.sources import open_archive
 from tests.replay.venue import COIN, book_of, order, send
 
 HERE, RECORDING = Path(__file__).parent, REAL_DATA / "ticks/binance_usdm_btcusdt_20240808.raw.gz"

@@ -24,7 +24,7 @@ from quorum.schemas.book.book import Book, DocumentSettings
 from quorum.schemas.events.parts import Passage
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.prompts import Prompt
-from quorum.storage.documents import screened
+from quorum.storage.document_screening import screened
 
 PROMPT = Prompt(name="attacked", version=1, text="Vote.\n---\n{{close}}\n{{documents}}\n{{texts}}")
 

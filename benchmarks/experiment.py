@@ -19,9 +19,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from quorum.replay.synthetic.walk import write_bars
+from quorum.replay.synthetic.random_bars import write_bars
 from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
-from quorum.research.experiments.store import FILE
+from quorum.research.experiments.result_store import FILE
 
 INSTRUMENT = "BTC/USDT@sim"
 BOOK: dict[str, Any] = {

@@ -44,7 +44,7 @@ from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import unpack
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 

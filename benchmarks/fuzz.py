@@ -29,7 +29,7 @@ from msgspec.structs import replace
 from benchmarks.fuzz_records import Forger
 from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from deploy.kafka.broker import Broker, free_port
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import NS_PER_MS, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -42,7 +42,7 @@ from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.commands import positions_of
 from quorum.testkit.venue.server import serve
 from tests.connectors.receivers import HttpReceiver, running

@@ -25,7 +25,7 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 
 ROOT = Path(__file__).parents[1]

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.request import urlopen
 
-from quorum.replay.cassette.find import Span, record_span
+from quorum.replay.cassette.find_questions import Span, record_span
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book

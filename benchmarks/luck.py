@@ -18,7 +18,7 @@ from rich.progress import track
 from rich.table import Table
 
 from quorum.agents.common.frame import Floats
-from quorum.reports.measures.intervals import wilson
+from quorum.reports.measures.confidence_intervals import wilson
 from quorum.research.luck.sharpe import Record, probabilistic_sharpe
 from quorum.research.luck.verdict import LEVEL, edges_of, judge
 

@@ -36,10 +36,10 @@ from urllib.request import Request, urlopen
 import numpy as np
 
 from benchmarks.live_load import FLIP_HZ, FLIPS, book_file, flip, tick
-from quorum.runtime import jit
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
+from quorum.runtime import jit
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderRequested

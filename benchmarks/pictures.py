@@ -16,7 +16,7 @@ import numpy as np
 from quorum import indicators as ta
 from quorum.agents.common.frame import Floats
 from quorum.agents.series.define import Series
-from quorum.strategies.columns import IndicatorColumns
+from quorum.strategies.indicator_columns import IndicatorColumns
 
 FOLDER = Path(__file__).parents[1] / "docs/img/indicators"
 BARS, AFTER, BAR_S = 64, 24, 1_800

@@ -29,7 +29,7 @@ from pyarrow.csv import read_csv
 
 import quorum
 from benchmarks.realdata import REAL_DATA
-from quorum.connectors.files.homes import cache_folder
+from quorum.connectors.files.user_folders import cache_folder
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.log import JOURNAL

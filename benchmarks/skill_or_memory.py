@@ -16,8 +16,8 @@ import numpy as np
 
 from quorum.agents.voting.prompt import instruction_of
 from quorum.connectors.models.prompts import render
-from quorum.research.recall.arms import Design, History, close_of, plan_of, utc
 from quorum.research.recall.measure import Conclusion, conclude, measure
+from quorum.research.recall.question_variants import Design, History, close_of, plan_of, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument
 from quorum.schemas.events.verdicts import PROMPT_VERSION, PricePart, VerdictRequested

@@ -31,7 +31,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
-from quorum.storage.known import Known
+from quorum.storage.point_in_time import Known
 
 LEVELS, RULES = ("2 of 3, fact check", "all defences"), ("none", "portfolio_vote")
 

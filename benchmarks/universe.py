@@ -25,8 +25,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.agents.common.calendar import calendar_of
-from quorum.archive.folders import SCHEMAS, encoded
-from quorum.archive.shared import shared_file
+from quorum.archive.layout import SCHEMAS, encoded
+from quorum.archive.yearly_files import shared_file
 from quorum.connectors.files.calendars import stored
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.hours import TradingHours

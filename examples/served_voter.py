@@ -4,7 +4,7 @@ import json
 import os
 from urllib.request import Request, urlopen
 
-from quorum.connectors.models.own.short import VOTES, chances_of, opinion_of, short_prompt
+from quorum.connectors.models.own.short_prompt import VOTES, chances_of, opinion_of, short_prompt
 
 URL = os.environ.get("VOTER_URL", "http://127.0.0.1:11434/v1")
 MODEL = "mine-1"  # Answers are recorded by this file's digest, so give each version a new name.

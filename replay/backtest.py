@@ -17,25 +17,25 @@ from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.loading import require_series
 from quorum.agents.series.quoted import QUOTED
-from quorum.runtime.garbage_collection import gc_paused
+from quorum.archive.reader.archive import Archive, archived_inputs
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Exchange, Gateway, Predictor
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.market import DEPTH_IMBALANCE
-from quorum.archive.reader.sources import Archive, archived_inputs
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
 if TYPE_CHECKING:
-    from quorum.replay.past import Past
+    from quorum.replay.warm_up import Past
 
 
 class Data(NamedTuple):

@@ -16,14 +16,15 @@ from typing import Any, NoReturn
 import msgspec
 from msgspec.structs import replace
 
-from quorum.runtime import jit
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.scan.marks import MarkedSpan
+from quorum.archive.reader.event_reader import RANKS
 from quorum.display.formats import moment
-from quorum.replay.exchange.carry import is_night_after
+from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
+from quorum.runtime import jit
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
@@ -37,7 +38,6 @@ from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.archive.reader.records import RANKS
 from quorum.storage.log import Log
 
 ARCHIVED = frozenset(

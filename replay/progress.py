@@ -10,8 +10,8 @@ from rich.progress import BarColumn, MofNCompleteColumn, TaskProgressColumn, Tex
 
 from quorum.display.console import Bar
 from quorum.display.formats import moment
-from quorum.runtime.interrupt import stopped_by_interrupt
 from quorum.replay.settings import Progress, Reached
+from quorum.runtime.interrupt import stopped_by_interrupt
 
 if TYPE_CHECKING:
     from quorum.replay.run import Run

@@ -18,29 +18,29 @@ from shutil import rmtree
 import msgspec
 import pyarrow as pa
 
-from quorum.runtime import jit
-from quorum.runtime.garbage_collection import gc_paused
+from quorum.archive.reader.archive import Archive, open_archive
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, RepeatedVerdicts, check_voters
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
-from quorum.replay.past import Past
 from quorum.replay.settings import Progress, Reached, Settings
+from quorum.replay.warm_up import Past
 from quorum.reports.measures import caveats
-from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
+from quorum.runtime import jit
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.operations import failure_of
-from quorum.archive.reader.sources import Archive, open_archive
 from quorum.storage.log import DecisionLog, NoLog, open_log
 from quorum.storage.rundir import BOOK, LOG, RunDir, new_run
-from quorum.storage.trials import record_trials
+from quorum.storage.trial_log import record_trials
 from quorum.strategies.model import predictor_of
 
 
@@ -121,7 +121,7 @@ class Run:
         """Request the answers that are missing from the cassette, if the book allows it."""
         book, cassette = self.book, self.settings.cassette
         if cassette and book.on_unrecorded == "ask" and any(parameters_of(book)):
-            from quorum.replay.cassette.find import Span, record_span, unanswered  # noqa: PLC0415 - imports clients
+            from quorum.replay.cassette.find_questions import Span, record_span, unanswered  # noqa: PLC0415 - imports clients
 
             span = Span(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
             self._asked = record_span(book, span, cassette, self._recorded, on_progress, on_asked, self._stopped)

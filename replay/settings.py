@@ -9,13 +9,13 @@ from typing import Any, Self
 
 import msgspec
 
+from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.archive.reader.files import Place
 from quorum.storage.book.files import archive_of
 from quorum.storage.log import LogMode, log_sha256_of
-from quorum.storage.replayed import Replayed
+from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import BOOK, SUMMARY, RunDir
 
 Period = tuple[int | None, int | None]

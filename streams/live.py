@@ -33,7 +33,7 @@ from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.paper.executor import PaperExecutor

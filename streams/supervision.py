@@ -15,8 +15,8 @@ from logging import getLogger
 from typing import Self
 
 from quorum.runtime import jit
-from quorum.runtime.garbage_collection import tune_collector
 from quorum.runtime.crashes import note_crash
+from quorum.runtime.garbage_collection import tune_collector
 from quorum.schemas.errors import QuorumError, UnprotectedError
 from quorum.streams.monitoring.health import Health
 

@@ -21,8 +21,8 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from benchmarks.realdata import REAL_DATA
-from quorum.runtime import jit
 from quorum.connectors.environment import VARIABLES, WITHHELD, keys_in
+from quorum.runtime import jit
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
 from tests.tiers import TIER, sized
 

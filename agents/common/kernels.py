@@ -1,7 +1,7 @@
 """Marks numeric functions as kernels: plain Python over floats and arrays, with the same bits compiled or not.
 
 Kernels use no fast-math, no fused operations, and no library function except the square root. IEEE 754 then rounds
-every result correctly, so a log has the same hash on every machine. `quorum.runtime.jit` decides when they are compiled.
+every result correctly, so a log has the same hash on every machine. `quorum.runtime.jit` decides when to compile.
 
 Compiled integers have 64 bits, and a compiled division by zero raises nothing. Python's own numbers differ in both, so
 a kernel must depend on neither.

@@ -69,7 +69,7 @@ Evaluate = Callable[[Floats, Floats], Results]
 
 
 class Reuse(NamedTuple):
-    """What a run shares with others, in a table with a column for each bar. See `strategies.shared`."""
+    """What a run shares with others, in a table with a column for each bar. See `strategies.shared_indicators`."""
 
     skipped: frozenset[int] = frozenset()
     """Nodes that are not computed."""

@@ -14,7 +14,7 @@ from typing import Annotated, Literal, get_args
 import msgspec
 from msgspec import Meta
 
-from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
+from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.connectors.keys import origin_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.settings import Section

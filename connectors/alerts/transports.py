@@ -18,7 +18,7 @@ from quorum.connectors.keys import Origin, origin_of, secret_in
 from quorum.connectors.models import aws
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.provider import CallError
-from quorum.connectors.retries import retry_delay_s
+from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.errors import QuorumError, SecretError
 
 TIMEOUT_S = 10.0

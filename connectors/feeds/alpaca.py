@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from email.utils import mktime_tz, parsedate_tz
 from typing import Any
 
-from quorum.connectors.exchanges import ccxt
+from quorum.connectors.lazy_ccxt import ccxt
 
 Row = dict[str, Any]
 PAGE = 10_000

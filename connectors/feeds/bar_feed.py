@@ -17,10 +17,7 @@ from math import inf
 from operator import itemgetter
 from typing import Any
 
-from quorum.connectors.feeds.market import bar_of, converted
-from quorum.connectors.feeds.protocol import Newest, Sink
-from quorum.connectors.feeds.trade_feed import MAX_PAGES
-from quorum.connectors.feeds.venue import (
+from quorum.connectors.feeds.ccxt_exchange import (
     LONGEST_LAG_NS,
     Candle,
     candles_between,
@@ -33,6 +30,9 @@ from quorum.connectors.feeds.venue import (
     traits_of,
     venue_time,
 )
+from quorum.connectors.feeds.market_events import bar_of, converted
+from quorum.connectors.feeds.protocol import Newest, Sink
+from quorum.connectors.feeds.trade_feed import MAX_PAGES
 from quorum.connectors.feeds.watchdog import IN_FLIGHT_NS, LULL_NS, InstrumentWatch, try_request
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 

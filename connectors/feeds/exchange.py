@@ -16,13 +16,8 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.bar_feed import Bars, JoinedBars, last_close
-from quorum.connectors.feeds.market import Fields, bar_of, converted, quote_of
-from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
-from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.feeds.trade_feed import TradeFeed
-from quorum.connectors.feeds.venue import (
+from quorum.connectors.feeds.ccxt_exchange import (
     LONGEST_LAG_NS,
     Traits,
     as_feed_error,
@@ -40,7 +35,12 @@ from quorum.connectors.feeds.venue import (
     venue_time,
     why_no_rates,
 )
+from quorum.connectors.feeds.market_events import Fields, bar_of, converted, quote_of
+from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
+from quorum.connectors.feeds.settings import ExchangeFeed
+from quorum.connectors.feeds.trade_feed import TradeFeed
 from quorum.connectors.feeds.watchdog import InstrumentWatch, StreamWatch, Watchdog, has_moved, try_request
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import FeedError, UnreachableError

@@ -12,11 +12,11 @@ from urllib.parse import urlsplit
 import aiohttp
 from msgspec import Struct
 
+from quorum.archive.importers.raw_tables import try_decode
+from quorum.archive.importers.report import printable
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.texts import TextPublisher
-from quorum.archive.importers.raw import try_decode
-from quorum.archive.importers.report import printable
-from quorum.connectors.retries import retry_delay_s
+from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.errors import FeedError
 
 MAX_BODY_BYTES = 8_000_000

@@ -12,11 +12,11 @@ from typing import Any
 
 from quorum.connectors.extras import not_installed
 from quorum.connectors.feeds.bar_feed import Bars
+from quorum.connectors.feeds.ccxt_exchange import Traits, as_feed_error, interval_ns_of, together
 from quorum.connectors.feeds.exchange import Job, Quotes
-from quorum.connectors.feeds.market import bar_of
+from quorum.connectors.feeds.market_events import bar_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
 from quorum.connectors.feeds.settings import IbFeed
-from quorum.connectors.feeds.venue import Traits, as_feed_error, interval_ns_of, together
 from quorum.connectors.feeds.watchdog import InstrumentWatch, Watchdog
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError

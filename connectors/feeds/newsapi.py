@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Raw, Struct
 
-from quorum.connectors.text_cleaning import address_id
+from quorum.archive.importers.raw_tables import try_decode
 from quorum.connectors.feeds.http import Failure, HttpFeed
 from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import NewsApiFeed
@@ -26,8 +26,8 @@ from quorum.connectors.feeds.texts import (
     plain_text,
     text_event,
 )
-from quorum.archive.importers.raw import try_decode
 from quorum.connectors.keys import key_for
+from quorum.connectors.text_cleaning import address_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished

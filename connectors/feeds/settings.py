@@ -16,7 +16,7 @@ from msgspec import Meta, Struct
 
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.feeds.protocol import Feed
-from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
+from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.fields import MAX_LEVELS, MAX_NAME_CHARS, UNPRINTABLE_IN_NAME

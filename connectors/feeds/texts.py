@@ -15,9 +15,9 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.text_cleaning import LIMITS, keyed_id, tidied
-from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.archive.importers.report import utc
+from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.text_cleaning import LIMITS, keyed_id, tidied
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import EARLIEST_NS, MAX_TEXT_CHARS

@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-from quorum.connectors.feeds.market import Fields, converted, number_of, trade_of
+from quorum.connectors.feeds.ccxt_exchange import Traits, next_update
+from quorum.connectors.feeds.market_events import Fields, converted, number_of, trade_of
 from quorum.connectors.feeds.protocol import Newest, Sink
-from quorum.connectors.feeds.venue import Traits, next_update
 from quorum.connectors.feeds.watchdog import InstrumentWatch, try_request
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.fields import INT64_MAX

@@ -14,14 +14,14 @@ from collections.abc import Sequence
 import msgspec
 from aiohttp import web
 
-from quorum.connectors.text_cleaning import address_id, content_id
+from quorum.archive.importers.raw_tables import try_decode
+from quorum.archive.importers.report import printable
+from quorum.connectors.bounded_http_server import REQUEST_S, body_of, serving
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink, Stream
 from quorum.connectors.feeds.settings import WebhookFeed
 from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, plain_text, text_event
-from quorum.archive.importers.raw import try_decode
-from quorum.archive.importers.report import printable
 from quorum.connectors.keys import secret_in
-from quorum.connectors.serving import REQUEST_S, body_of, serving
+from quorum.connectors.text_cleaning import address_id, content_id
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS, check

@@ -12,12 +12,12 @@ from collections.abc import AsyncIterator, Sequence
 
 import aiohttp
 
-from quorum.connectors.feeds import xwire as wire
+from quorum.archive.importers.raw_tables import try_decode
+from quorum.connectors.feeds import x_responses as wire
 from quorum.connectors.feeds.http import REFUSED_S, Failure, HttpFeed
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.settings import XFeed
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, text_event
-from quorum.archive.importers.raw import try_decode
 from quorum.connectors.keys import key_for
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S

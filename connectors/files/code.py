@@ -8,8 +8,8 @@ from shutil import copyfile
 
 from msgspec.structs import replace
 
-from quorum.connectors.files.plain import file_sha256
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.schemas.book.code import MAX_SOURCE_CHARS, Code
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError

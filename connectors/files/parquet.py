@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from quorum.connectors.files.unpacking import FREE_BYTES, check_unpacked
+from quorum.connectors.files.size_limits import FREE_BYTES, check_unpacked
 
 _NUMBER_BYTES = 8
 _SMALL_BYTES = 1 << 20

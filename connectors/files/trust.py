@@ -14,7 +14,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from quorum.connectors.files.code import copy_verified
-from quorum.connectors.files.homes import user_path
+from quorum.connectors.files.user_folders import user_path
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError

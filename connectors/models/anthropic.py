@@ -15,6 +15,7 @@ from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT, ans
 from quorum.connectors.models.chat import Chat, Offer
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import HttpProvider
+from quorum.connectors.models.http_errors import unanswered
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
@@ -26,7 +27,6 @@ from quorum.connectors.models.provider import (
     supports_forced_tool_call,
     tokens_of,
 )
-from quorum.connectors.models.refusals import unanswered
 from quorum.schemas.book.book import ModelSettings
 
 _CACHED_TOKENS = ("cache_read_input_tokens", "cache_creation_input_tokens")

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.connectors.text_cleaning import tidied
+from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import AnswerError
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.chat import Chat
@@ -34,7 +34,7 @@ from quorum.connectors.models.provider import (
     corrected,
     parameters_sha256,
 )
-from quorum.connectors.models.reading import opinion_in
+from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import ModelSettings

@@ -18,13 +18,13 @@ import msgspec
 from msgspec import Meta
 from msgspec.structs import replace
 
-from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S, Emit
 from quorum.connectors.models.deadline import Calls
+from quorum.connectors.models.http_errors import unreadable
 from quorum.connectors.models.provider import FREE, CallError, error_code_of
-from quorum.connectors.models.refusals import unreadable
+from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.voters.lexicons import CACHED_TEXTS, LexiconVoter, steady
 from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.connectors.voters.protocol import Answer, no_opinion

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Generic, TypeVar
 
+from quorum.connectors.models.http_errors import timed_out
 from quorum.connectors.models.provider import FREE, CallError
-from quorum.connectors.models.refusals import timed_out
 
 MAX_ABANDONED = 100
 """Maximum number of abandoned threads still running. Beyond it no call is made."""

@@ -20,10 +20,10 @@ import msgspec
 
 from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.dialect import DISPENSABLE, Dialect, Wording
+from quorum.connectors.models.http_errors import connection_lost, no_connection, refusal_in, timed_out, unreadable
 from quorum.connectors.models.keys import Address, address_of
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import MAX_BODY_BYTES, CallError, Reply, corrected, extra_body_of
-from quorum.connectors.models.refusals import connection_lost, no_connection, refusal_in, timed_out, unreadable
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.codec import UNREADABLE
 

@@ -15,15 +15,15 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from quorum.connectors.models.answer_extraction import is_only_json
 from quorum.connectors.models.answers import FORM, TOOL, grammar_schema, strict_schema
 from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import OTHERS, HttpProvider
+from quorum.connectors.models.http_errors import refusal_in, unanswered, unreadable
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import UNKNOWN, CallError, Reply, as_dict, reply_of, tokens_of
-from quorum.connectors.models.reading import is_only_json
-from quorum.connectors.models.refusals import refusal_in, unanswered, unreadable
 from quorum.schemas.book.book import ModelSettings
 
 _PATH = "/v1/chat/completions"

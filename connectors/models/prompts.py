@@ -17,10 +17,10 @@ from typing import Any, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from quorum.connectors.models import wording
+from quorum.connectors.models import prompt_lines
 from quorum.connectors.models.answers import ONE_INSTRUMENT, WEIGHTS_FORM, Symbols, grammar_schema
 from quorum.connectors.models.mask import as_shown
-from quorum.connectors.models.wording import age, number
+from quorum.connectors.models.prompt_lines import age, number
 from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, Passage, TermsPart, ValuePart, VotePart
@@ -135,16 +135,16 @@ def _lines(slot: Slot, request: Question, price: PricePart | None, now: int) -> 
     for part in _all(request, CandlesPart):
         if part.slot == str(slot):
             other = f" of {escaped(part.instrument)} (last price {age(part.observed_at, now)} old)"
-            return wording.candles(part, "" if part.instrument == request.instrument else other)
+            return prompt_lines.candles(part, "" if part.instrument == request.instrument else other)
     terms = next(iter(_all(request, TermsPart)), TermsPart(cites="", observed_at=0))
     lines: dict[str, Iterable[str]] = {
-        "indicators": wording.indicators(price, terms),
-        "horizon": wording.horizon(terms),
-        "costs": wording.costs(terms),
-        "rule": wording.rule(terms),
-        "account": wording.account(next(iter(_all(request, AccountPart)), None), price),
+        "indicators": prompt_lines.indicators(price, terms),
+        "horizon": prompt_lines.horizon(terms),
+        "costs": prompt_lines.costs(terms),
+        "rule": prompt_lines.rule(terms),
+        "account": prompt_lines.account(next(iter(_all(request, AccountPart)), None), price),
         "documents": _passages(_all(request, Passage), now),
-        "votes": wording.votes(_all(request, VotePart), now),
+        "votes": prompt_lines.votes(_all(request, VotePart), now),
     }
     return lines.get(slot.name, ())
 

@@ -17,11 +17,11 @@ from typing import Any, Literal, Protocol
 from msgspec import json
 from msgspec.structs import replace
 
+from quorum.connectors.models.answer_extraction import without_thinking
 from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, SHORT_FORM, SHORT_SCHEMA, TOOL, TOOL_TEXT
 from quorum.connectors.models.chat import Chat, Invocation, Turn
 from quorum.connectors.models.prices import UNCACHED, Cached
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.reading import without_thinking
 from quorum.schemas.base import Record
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.voters import reserved_fields

@@ -20,9 +20,9 @@ from urllib.parse import parse_qsl, urlsplit
 
 import ccxt
 
-from quorum.connectors.retries import retry_delay_s
+from quorum.connectors.retry_after import retry_delay_s
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.hanging import GaveWayError, first_answer
+from quorum.connectors.venues.hanging_requests import GaveWayError, first_answer
 from quorum.connectors.venues.protocol import MAX_ANSWER_CHARS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError

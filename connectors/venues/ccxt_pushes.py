@@ -8,7 +8,7 @@ from collections.abc import Callable
 from threading import Event, Semaphore
 from typing import Any
 
-from quorum.connectors.exchanges import ccxt
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.venues.ccxt_client import Client
 from quorum.schemas.backoff import backoff_s
 

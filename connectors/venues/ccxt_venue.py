@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from quorum.connectors.venues.ccxt_client import Client, exact
 from quorum.connectors.venues.ccxt_pushes import follow, streaming
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.hanging import GaveWayError
+from quorum.connectors.venues.hanging_requests import GaveWayError
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.account import Account

@@ -11,14 +11,14 @@ from fastapi import APIRouter, FastAPI
 from starlette.types import Receive, Scope, Send
 
 from quorum.api import web
-from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
+from quorum.api.idempotent_commands import Commander
 from quorum.api.routes import overview
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
-from quorum.api.sharing import Feed
-from quorum.api.sources import Sources
+from quorum.api.served_books import Sources
+from quorum.api.shared_results import Feed
 from quorum.runtime.garbage_collection import freeze, gc_paused
 
 FIRST = login, web, overview

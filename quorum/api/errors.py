@@ -10,8 +10,8 @@ from fastapi import FastAPI
 from fastapi.exceptions import RequestValidationError
 from starlette.requests import HTTPConnection
 
-from quorum.api.sources import Sources
-from quorum.api.wire import Json
+from quorum.api.route_helpers import Json
+from quorum.api.served_books import Sources
 from quorum.schemas.errors import LogError, NotFoundError, QuorumError
 
 MAX_DETAIL = 1_000

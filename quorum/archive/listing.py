@@ -9,7 +9,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.folders import SCHEMAS, TOPIC_FOLDERS, by_value
+from quorum.archive.layout import SCHEMAS, TOPIC_FOLDERS, by_value
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import RangedFile

@@ -19,7 +19,7 @@ from typer._coercion import build_runtime_param
 from typer._param_types import coerce_cli_path
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
-from quorum.cli.guesses import GUESSES
+from quorum.cli.command_suggestions import GUESSES
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:

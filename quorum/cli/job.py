@@ -11,7 +11,7 @@ import threading
 
 from quorum.cli.main import run
 from quorum.display.console import Bar
-from quorum.strategies.confined import limit
+from quorum.strategies.confined_process import limit
 
 MAX_BYTES = 8 << 30
 """Of memory, and of each file."""

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from quorum.agents.memory.lessons import cases
 from quorum.agents.memory.search import Case, search
 from quorum.agents.memory.status import Lesson, LessonEvent, lessons_in
-from quorum.cli.backtest.running import completed
-from quorum.cli.cluster import log_of, running_desk
+from quorum.cli.backtest.replay_summary import completed
+from quorum.cli.live_connection import log_of, running_desk
 from quorum.cli.printing import print_table, say, tell
 from quorum.display.formats import day
 from quorum.replay.settings import Settings
@@ -27,7 +27,7 @@ from quorum.schemas.events.lessons import LessonProposed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import open_run
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 
 
 class History(NamedTuple):

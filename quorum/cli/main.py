@@ -12,11 +12,11 @@ from typing import Annotated, NoReturn
 import typer
 from typer._click.exceptions import NoArgsIsHelpError, NoSuchOption, UsageError
 
+from quorum.cli.command_suggestions import OPTION_GUESSES
 from quorum.cli.commands import Root
-from quorum.cli.guesses import OPTION_GUESSES
-from quorum.runtime.garbage_collection import freeze
-from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
 from quorum.display.output import guard_output
+from quorum.runtime.crashes import CRASHED, CRASHES, watch_threads
+from quorum.runtime.garbage_collection import freeze
 from quorum.schemas.errors import KafkaError, QuorumError
 
 HELP = """Backtest and trade a strategy on which language models vote. Start with `quorum demo`.
@@ -42,7 +42,7 @@ app = typer.Typer(
 
 def _print_version(is_requested: bool) -> None:
     if is_requested:
-        from quorum.replay.software import this_software
+        from quorum.replay.code_version import this_software
 
         typer.echo(this_software())
         raise typer.Exit

@@ -12,8 +12,8 @@ from typing import IO, TYPE_CHECKING, NoReturn
 
 import typer
 
-from quorum.runtime.interrupt import INTERRUPTED
 from quorum.display.output import json_text
+from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import kafka_log
+from quorum.cli.live_connection import kafka_log
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
 from quorum.runtime.garbage_collection import freeze, gc_paused
@@ -52,8 +52,8 @@ def serve(
     """
     with gc_paused():
         from quorum.api.security.access import access_of
+        from quorum.api.served_books import Sources
         from quorum.api.server import listen, server_of
-        from quorum.api.sources import Sources
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)

@@ -23,8 +23,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, VerdictRequested, requests_of
+from quorum.storage.atomic_folder import NewFolder, check_new
 from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.newfolder import NewFolder, check_new
 from quorum.storage.rundir import RunDir
 
 TRAIN, VALIDATION, MANIFEST = "train.jsonl", "validation.jsonl", "manifest.json"

@@ -18,7 +18,7 @@ from quorum.agents.common.money import ZERO, add, plain, subtract
 from quorum.agents.common.rejections import When, proposed_again
 from quorum.agents.common.triggers import level_of
 from quorum.reports.handlers import handlers_of
-from quorum.reports.resting import Placed, resting, track
+from quorum.reports.resting_orders import Placed, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations

@@ -17,16 +17,16 @@ from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
-from quorum.research.experiments.sweep import settings_of
 from quorum.research.books import BookLike, Location, changed_settings, plain
 from quorum.research.comparison import Sweep
-from quorum.research.run import Run
+from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, run_sweep
+from quorum.research.run import Run
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import build_book
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 
 
 class CaveatWarning(UserWarning):

@@ -13,10 +13,10 @@ from plotly import graph_objects
 
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.curves import drawdowns
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.results import Results
-from quorum.reports.pages.scripts import WEB
+from quorum.reports.pages.script_bundle import WEB
 from quorum.research.table import Table
 from quorum.schemas.events.decisions import BreakerTripped
 

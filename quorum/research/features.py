@@ -10,15 +10,15 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.agents.series.loading import require_series
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.environment import keys_restored
 from quorum.connectors.files.code import read_source
 from quorum.connectors.files.consent import admit
-from quorum.replay.past import Past
+from quorum.replay.warm_up import Past
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.table import Table
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import build_book
 from quorum.storage.rundir import BOOK
 from quorum.strategies.model.features import FeatureRows, complete

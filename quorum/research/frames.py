@@ -17,20 +17,20 @@ import pyarrow.compute as pc
 from pyarrow import feather
 
 from quorum.agents.common.frame import Floats, Frame
-from quorum.archive.folders import write
-from quorum.connectors.files.strictyaml import parse_yaml
-from quorum.archive.importers.examine import examine
-from quorum.archive.importers.names import fields_among, plain
-from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.column_names import fields_among, plain
+from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.run import import_files, read_batches
 from quorum.archive.importers.series import with_ids
 from quorum.archive.importers.settings import Settings, check_key
 from quorum.archive.importers.symbols import SYMBOL
+from quorum.archive.layout import write
+from quorum.archive.reader.archive import open_archive
+from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.research.books import BookLike
 from quorum.schemas.base import base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.fitting import fitted_to
 from quorum.storage.book.starter import book_yaml
 

@@ -13,7 +13,6 @@ from quorum.agents.common.money import add, multiply
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.attribution import Part, attribute
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.earnings import Row
 from quorum.reports.pages.outputs import equity_table
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (
@@ -28,6 +27,7 @@ from quorum.reports.pages.tables import (
     attributes,
     numbered_trades,
 )
+from quorum.reports.pages.voter_earnings import Row
 from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
 from quorum.research.earnings.shares import earnings_of

@@ -19,8 +19,8 @@ from typing import BinaryIO, NamedTuple, Self
 import msgspec
 
 from quorum.connectors.files.locks import lock_file
-from quorum.connectors.files.plain import check_plain
-from quorum.connectors.files.unpacking import lines
+from quorum.connectors.files.size_limits import lines
+from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import UNREADABLE, decode, encode

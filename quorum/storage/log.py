@@ -12,7 +12,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import ClassVar, Literal, Protocol
 
-from quorum.connectors.files.plain import file_sha256
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored

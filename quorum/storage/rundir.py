@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import msgspec
 
-from quorum.connectors.files.plain import check_plain
-from quorum.connectors.files.unpacking import file_lines
+from quorum.connectors.files.size_limits import file_lines
+from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.atomic_folder import WRITING, NewFolder
 from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
-from quorum.storage.newfolder import WRITING, NewFolder
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -39,7 +39,7 @@ Prices = dict[str, tuple["Ints", "Floats"]]
 BOOK = "book.json"
 """The file that identifies a folder as a run."""
 REPLAYED = "replay.json"
-"""The inputs of the run; see `storage.replayed`."""
+"""The inputs of the run; see `storage.replay_inputs`."""
 LOG = "log"
 SUMMARY = "summary.json"
 """Only written when a run completes."""

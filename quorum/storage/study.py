@@ -7,8 +7,8 @@ from typing import Literal
 
 import msgspec
 
-from quorum.connectors.files.plain import check_plain
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError

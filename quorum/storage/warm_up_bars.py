@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+from quorum.archive.reader.archive import Archive, open_archive
+from quorum.archive.reader.corporate_actions import confirmed
+from quorum.archive.reader.files import Place
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import find_files
 from quorum.display import formats
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven
-from quorum.archive.reader.actions import confirmed
-from quorum.archive.reader.files import Place
-from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.locate import find_files
-from quorum.archive.reader.sources import Archive, open_archive
-from quorum.storage.history import History, bar_tables
+from quorum.storage.warm_up_events import History, bar_tables
 
 CLOSED_NS = 4 * NS_PER_DAY
 """Longest time for which a market that is not always open may be closed."""

@@ -18,7 +18,6 @@ from typing import Any
 import numpy as np
 
 from quorum import agents
-from quorum.runtime import jit
 from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Constants
@@ -40,7 +39,8 @@ from quorum.agents.series.evaluate import (
     weekday_of,
 )
 from quorum.agents.series.graph import ALL, OWN, Graph, Input, Node, Wanted
-from quorum.connectors.files.homes import cache_folder
+from quorum.connectors.files.user_folders import cache_folder
+from quorum.runtime import jit
 
 BAR_S = 20e-6
 """Time to interpret a typical graph for one bar."""
@@ -116,7 +116,7 @@ class Compiled:
         if jit.mode() == "interpreted":
             return "compiling is switched off"
         if self._digest not in _loops:
-            from quorum.strategies.translate import NotCompiledError, numba  # noqa: PLC0415 - imports numba
+            from quorum.strategies.numba_translation import NotCompiledError, numba  # noqa: PLC0415 - imports numba
 
             try:
                 with warnings.catch_warnings(action="ignore"):
@@ -137,7 +137,7 @@ class Compiled:
         return any(self._path.parent.glob(f"*/{self._path.stem}.*.nbi"))
 
     def _loop(self) -> tuple[Callable[..., int], list[str]]:
-        from quorum.strategies.translate import INNER, Translator, checked, numba  # noqa: PLC0415 - imports numba
+        from quorum.strategies.numba_translation import INNER, Translator, checked, numba  # noqa: PLC0415 - imports numba
 
         translator = Translator(self._digest)
         scope: dict[str, Any] = {"__name__": __name__, "isnan": isnan, "Bar": Bar, "checked": checked}

@@ -16,7 +16,7 @@ from typing import Any, NamedTuple, TypeVar
 from quorum.agents.series import exact
 from quorum.agents.series.evaluate import USER_FILE
 from quorum.agents.series.portfolio import Returned
-from quorum.strategies.ordering import known_keys, sort
+from quorum.strategies.nan_ordering import known_keys, sort
 from quorum.strategies.purity import RECURSION
 
 MAX_TURNS = 100_000

@@ -18,7 +18,7 @@ from quorum.agents.series.evaluate import USER_FILE, described
 from quorum.connectors.files.consent import guard_keys
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.strategies import ordering
+from quorum.strategies import nan_ordering
 from quorum.strategies.guards import HOOKS, MAX_TURNS, TOO_LONG, guarded_file, plain
 from quorum.strategies.library import library
 from quorum.strategies.purity import STATE, problems
@@ -81,12 +81,12 @@ BUILTINS = {
     **_picked(builtins, "abs all any bool dict divmod enumerate float len list reversed"),
     **_picked(builtins, "tuple zip Exception RuntimeError ValueError __build_class__"),
     "int": exact.whole,
-    "max": ordering.highest,
-    "min": ordering.lowest,
+    "max": nan_ordering.highest,
+    "min": nan_ordering.lowest,
     "pow": exact.power,
     "range": _range,
     "round": _round,
-    "sorted": ordering.ordered,
+    "sorted": nan_ordering.ordered,
     "str": _text,
     "sum": exact.total,
     "__import__": _import,

@@ -21,12 +21,12 @@ from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.topics import ORDERS
 from quorum.schemas.venue import Market, OrderReport, Placement, Quote, Refusal
 from quorum.streams.executor.driver import Driver
-from quorum.streams.executor.executing import await_book, turn
+from quorum.streams.executor.live_executor import await_book, turn
 from quorum.streams.executor.topics import History, Orders
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 

@@ -21,10 +21,10 @@ import msgspec
 
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
-from quorum.connectors.files.unpacking import file_lines
+from quorum.connectors.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head, difference
 from quorum.replay.audit.verdicts import trusted_predictions
-from quorum.replay.software import Software, this_software
+from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode, encode

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.files.plain import file_sha256
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError

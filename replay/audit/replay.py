@@ -17,17 +17,19 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.series.evaluate import Runtime
+from quorum.archive.reader.archive import Input, archived_inputs, open_archive
+from quorum.archive.reader.files import Place
 from quorum.connectors.files.parquet import read_parquet
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import ARCHIVED
-from quorum.replay.past import Past
 from quorum.replay.run import run_facts
-from quorum.reports.measures.answers import Coverage
-from quorum.reports.measures.prices import PriceSampler
-from quorum.reports.pages.earnings import with_kept_earnings
+from quorum.replay.warm_up import Past
+from quorum.reports.measures.answer_coverage import Coverage
+from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
+from quorum.reports.pages.voter_earnings import with_kept_earnings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -36,10 +38,8 @@ from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, Stop
 from quorum.schemas.events.execution import Booking, OrderAnswer
 from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.archive.reader.files import Place
-from quorum.archive.reader.sources import Input, archived_inputs, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
-from quorum.storage.replayed import Replayed, WarmUp
+from quorum.storage.replay_inputs import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, PREVIEW, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
+from quorum.archive.reader.files import Place
 from quorum.connectors.files.consent import admitted
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.audit.live import audit_live
@@ -19,9 +20,8 @@ from quorum.replay.audit.replay import Repeated
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.archive.reader.files import Place
 from quorum.storage.log import JOURNAL, NOT_AUDITABLE
-from quorum.storage.replayed import Replayed
+from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import BOOK, RunDir
 from quorum.strategies.runtime import for_audit
 

@@ -15,19 +15,19 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
+from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.archive.reader.files import Place
 from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.replayed import Replayed
+from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import REPLAYED, RunDir
 
 NEVER_MS = 10 * 365 * 86_400_000

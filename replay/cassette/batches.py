@@ -18,7 +18,7 @@ from typing import Protocol, cast
 
 import msgspec
 
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.models import ModelClient
 from quorum.connectors.models.budget import CappedBudget, OverBudgetError
 from quorum.connectors.models.http import OTHERS, HttpProvider

@@ -2,7 +2,7 @@
 
 A recorded verdict costs nothing, but its event contains the recorded figures. The log of a replay therefore equals the
 log that it replays, byte for byte. Each answer arrives after its own latency, even past the deadline. Outside models
-are never called here: `replay.cassette.ask` asks them beforehand.
+are never called here: `replay.cassette.ask_models` asks them beforehand.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.voters import Answer, Failure, Voter
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, verdicts_of
-from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError

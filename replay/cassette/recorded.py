@@ -13,17 +13,17 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from quorum.connectors.files.plain import check_plain
-from quorum.connectors.files.unpacking import file_lines
+from quorum.archive.reader.files import EVERYTHING, Place, tables
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import find_files
+from quorum.archive.reader.prefetching import prefetch
+from quorum.connectors.files.size_limits import file_lines
+from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, BookError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.archive.reader.ahead import prefetch
-from quorum.archive.reader.files import EVERYTHING, Place, tables
-from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.locate import find_files
 from quorum.storage.cassette import is_cassette, read_cassette
 from quorum.storage.rundir import BOOK, RunDir
 

@@ -17,9 +17,9 @@ from msgspec import inspect
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import arguments_of, settings_of
 from quorum.agents.series.loading import rule_in
-from quorum.display.choices import one_of
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
+from quorum.display.choices import one_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.files.unpacking import file_lines
+from quorum.connectors.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF
 from quorum.replay.difference.align import Difference, align, consequences
 from quorum.reports.pages.compare import Compared, Finished, compare

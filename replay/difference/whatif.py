@@ -11,16 +11,16 @@ from pathlib import Path
 
 import msgspec
 
+from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
-from quorum.replay.past import Past
 from quorum.replay.settings import Settings
+from quorum.replay.warm_up import Past
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, QuorumError
-from quorum.archive.reader.files import Place
-from quorum.archive.reader.sources import open_archive
-from quorum.storage.replayed import Replayed, WarmUp, local_places
+from quorum.storage.replay_inputs import Replayed, WarmUp, local_places
 
 FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"
 

@@ -28,8 +28,8 @@ from quorum.agents.common.position import change_position
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
+from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
-from quorum.replay.exchange.path import Leg, next_bar
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book

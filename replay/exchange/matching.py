@@ -1,6 +1,6 @@
 """The matching rules of the simulated exchange: when a working order trades, and at which price.
 
-An order trades where the path of a row (`replay.exchange.path`) first reaches it, at a price of that path.
+An order trades where the path of a row (`replay.exchange.bar_path`) first reaches it, at a price of that path.
 Prices are compared as floats, as in the data; `replay.exchange.costs` computes what an order then pays.
 """
 
@@ -15,7 +15,7 @@ import msgspec
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.common.triggers import waits_above
-from quorum.replay.exchange.path import Leg, Phase, next_bar
+from quorum.replay.exchange.bar_path import Leg, Phase, next_bar
 from quorum.replay.exchange.state import Moment, Seen, Working
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderType

@@ -19,14 +19,14 @@ from quorum.agents.common.money import exact
 from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
-from quorum.replay.exchange.carry import Carry
+from quorum.replay.exchange.bar_path import moment_of
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
-from quorum.replay.exchange.cross import CrossMargin
+from quorum.replay.exchange.cross_margin import CrossMargin
 from quorum.replay.exchange.depth import release
-from quorum.replay.exchange.listing import Listing, ending
+from quorum.replay.exchange.instrument_orders import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
-from quorum.replay.exchange.path import moment_of
+from quorum.replay.exchange.overnight_costs import Carry
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings

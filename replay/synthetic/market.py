@@ -17,10 +17,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive import folders as archive
-from quorum.replay.synthetic import press
-from quorum.replay.synthetic.scenario import COMMON, GAPS, MINUTES, OWN, REGIME, TICKS, Scenario, day_start_ns
-from quorum.replay.synthetic.walk import (
+from quorum.archive import layout as archive
+from quorum.replay.synthetic import news_schedule
+from quorum.replay.synthetic.random_bars import (
     PRICE_DECIMALS,
     VOLUME_DECIMALS,
     Bars,
@@ -34,6 +33,7 @@ from quorum.replay.synthetic.walk import (
     rows_of,
     to_price,
 )
+from quorum.replay.synthetic.scenario import COMMON, GAPS, MINUTES, OWN, REGIME, TICKS, Scenario, day_start_ns
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, base_of
 
 KINDS = ("bars", "trades", "quotes", "tweets", "news")
@@ -97,8 +97,8 @@ def _tables(scenario: Scenario, index: int, day: int, bars: Bars) -> Iterator[tu
         yield "quotes", quotes
     else:
         yield "bars", bars_table(joined(bars, scenario.bar_min), instrument, scenario.bar_min)
-    yield "news", press.news(scenario, index, day)
-    yield "tweets", press.tweets(scenario, index, day)
+    yield "news", news_schedule.news(scenario, index, day)
+    yield "tweets", news_schedule.tweets(scenario, index, day)
 
 
 def daily_bars(scenario: Scenario, index: int) -> Iterator[Bars]:
@@ -137,7 +137,7 @@ def _returns(scenario: Scenario, index: int, day: int) -> tuple[Floats, Floats]:
     drift, factor = 0.0, 1.0
     if scenario.trends:
         drift, factor = REGIMES[int(scenario.rng(REGIME, index, day // REGIME_DAYS).random() * len(REGIMES))]
-    pushed = press.impulses(scenario, index, day)
+    pushed = news_schedule.impulses(scenario, index, day)
     returns = VOLATILITY * factor * math.sqrt(0.5) * (common + individual) + drift / MINUTES + pushed
     activity = np.where(pushed != 0.0, NEWS_VOLUME, 1.0)
     if scenario.flash_crash and day == scenario.crash_day:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.replay.synthetic.walk import generator
+from quorum.replay.synthetic.random_bars import generator
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
 MINUTES = 1440

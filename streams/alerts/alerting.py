@@ -1,7 +1,7 @@
 """The role `alerts`: scan the topics, queue notices on `notices`, deliver them, and record each delivery.
 
     alerts, risk-decisions ─▶ events.py ─────┐
-    journal, progress, ... ─▶ conditions.py ─┴▶ outbox.py ─▶ courier.py ─▶ channels
+    journal, progress, ... ─▶ conditions.py ─┴▶ outbox.py ─▶ delivery.py ─▶ channels
 
 A sentinel watches the log itself, and reports an outage without it.
 """
@@ -22,10 +22,10 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
 from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
-from quorum.streams.alerts.courier import END_S, PENDING, Courier, Dispatch, start_couriers
+from quorum.streams.alerts.delivery import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.alerts.events import report
 from quorum.streams.alerts.outbox import Outbox
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.supervision import Part, Threads, Turns
 

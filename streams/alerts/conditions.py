@@ -24,7 +24,7 @@ from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.alerts.events import breaker_incident
 from quorum.streams.alerts.outbox import Outbox, notice_of
-from quorum.streams.ops.bookview import OLD_NS, BookView
+from quorum.streams.ops.book_view import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 
 LOSS_WINDOW_NS = NS_PER_DAY + NS_PER_MIN

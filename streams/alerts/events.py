@@ -11,7 +11,7 @@ from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTrippe
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.alerts.outbox import Outbox, notice_of
-from quorum.streams.ops.bookview import trade_of
+from quorum.streams.ops.book_view import trade_of
 
 MAX_ANSWERS = 2_048
 """Number of an agent's answers to one event that are searched for an alert. A later one has the kind `other`."""

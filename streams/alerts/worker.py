@@ -18,7 +18,7 @@ from quorum.schemas.events.notices import NoticeQueued, Severity
 from quorum.schemas.topics import BOOKS, JOURNAL, ORDERS, TOPICS
 from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting, Sentinel
 from quorum.streams.alerts.conditions import Problem
-from quorum.streams.alerts.courier import Dispatch
+from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
 from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of, why_unreachable
@@ -30,7 +30,7 @@ from quorum.streams.kafka.records import is_moved, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import Place, places_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
 
 LAKE_S = 30.0

@@ -14,7 +14,7 @@ from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook, bars_needed_by, locked_in, positions_in
 from quorum.agents.series.warmup import is_warm
-from quorum.replay.software import Software, this_software
+from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

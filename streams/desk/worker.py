@@ -20,7 +20,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from quorum.connectors.files.trust import may_run_live
-from quorum.replay.software import Software, this_software
+from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
@@ -37,7 +37,7 @@ from quorum.streams.kafka.reading import newest_position, newest_progress, read_
 from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.monitoring.metrics import DeskMeter
-from quorum.streams.records import Record, refusal
+from quorum.streams.raw_records import Record, refusal
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
 SNAPSHOT_BYTES_A_ROUND = 200_000

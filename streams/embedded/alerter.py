@@ -8,7 +8,7 @@ from itertools import chain
 
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting
-from quorum.streams.alerts.courier import Dispatch
+from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.alerts.outbox import Change, Outbox
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import Cursor

@@ -14,7 +14,7 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.topics import CONTROL, EXECUTORS, FILLS, ORDERS, PROGRESS
 from quorum.streams.embedded.log import EmbeddedLog, EmbeddedTail
 from quorum.streams.embedded.store import Cursor, Store
-from quorum.streams.executor.executing import Executing, halt_of
+from quorum.streams.executor.live_executor import Executing, halt_of
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health

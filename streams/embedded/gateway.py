@@ -20,9 +20,9 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.models.accounts import HISTORY_NS, ModelCall
 from quorum.streams.models.answering import Answering, askable
-from quorum.streams.models.tooldata import live_clients
+from quorum.streams.models.budgets import HISTORY_NS, ModelCall
+from quorum.streams.models.tool_data import live_clients
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 

@@ -21,8 +21,8 @@ from typing import cast
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.connectors.files.trust import may_run_live
+from quorum.replay.code_version import Software, this_software
 from quorum.runtime.thread_priority import urgent
-from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -38,7 +38,7 @@ from quorum.streams.journal.entries import TICK_NS, Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS, Intake, alert_about
 from quorum.streams.monitoring import metrics
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
-from quorum.streams.records import Record, read_head, refusal
+from quorum.streams.raw_records import Record, read_head, refusal
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S

@@ -12,7 +12,7 @@ from collections import deque
 from itertools import islice
 
 from quorum.schemas.base import NS_PER_MS
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 
 MAX_WAITING = 50_000
 

@@ -17,16 +17,16 @@ from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, ORDERS,
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.embedded.inbox import Inbox
 from quorum.streams.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
-from quorum.streams.eventlog import E, EventLog
+from quorum.streams.event_log import E, EventLog
 from quorum.streams.journal.intake import PUBLIC
-from quorum.streams.ops.following import MAX_NOTICES, POLL_S, READ, Follower
-from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.command_outcome import Outcome
+from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower
 from quorum.streams.ops.overview import Watcher
-from quorum.streams.records import read_head
+from quorum.streams.raw_records import read_head
 
 if TYPE_CHECKING:
     from quorum.connectors.feeds.protocol import Stream
-    from quorum.reports.explain.finding import Marks, Span
+    from quorum.reports.explain.event_search import Marks, Span
     from quorum.schemas.events.control import Command
     from quorum.schemas.events.placements import DifferenceFound
     from quorum.streams.desk.bookhost import BookHost

@@ -19,8 +19,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
-from quorum.connectors.files.homes import user_path
 from quorum.connectors.files.locks import lock_file
+from quorum.connectors.files.user_folders import user_path
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError

@@ -24,7 +24,7 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted, RequestCopied
 from quorum.schemas.fields import as_name
 from quorum.schemas.topics import EXECUTORS, FILLS, JOURNAL, ORDERS, TOPIC_OF
-from quorum.streams.executor.copies import Copier, recover
+from quorum.streams.executor.request_copies import Copier, recover
 from quorum.streams.journal.landmarks import Landmarks
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce

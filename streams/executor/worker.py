@@ -12,14 +12,14 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.errors import RecreatedError, ReplacedError
 from quorum.schemas.events.control import Command
 from quorum.schemas.topics import CONTROL
-from quorum.streams.executor.executing import Executing, halt_of
+from quorum.streams.executor.live_executor import Executing, halt_of
 from quorum.streams.executor.topics import FencedLog, newest_report
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.reading import Reader, bounds, newest_progress, offset_at, read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
 
 MAX_POLL_RECORDS = 500

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from quorum.connectors.venues.adapter_choice import open_venue
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.opening import open_venue
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged
@@ -19,7 +19,7 @@ from quorum.streams.embedded.executor import VenueExecutor
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.worker import Worker
-from quorum.streams.executor.executing import require_safe
+from quorum.streams.executor.live_executor import require_safe
 from quorum.streams.hosting.process import Process
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.monitoring.pages import LOCAL

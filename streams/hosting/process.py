@@ -15,7 +15,7 @@ from quorum.connectors.environment import VARIABLES
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven
 from quorum.streams import shutdown
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.monitoring import logs
 from quorum.streams.monitoring.health import Health
@@ -23,7 +23,7 @@ from quorum.streams.monitoring.pages import serve
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
-    from quorum.streams.alerts.courier import Dispatch
+    from quorum.streams.alerts.delivery import Dispatch
     from quorum.streams.processing.book_feeds import FeedPlan
 
 _SECRET = re.compile(r"QUORUM_ALERT_.*|.*_(KEY|TOKEN|SECRET|PASSWORD)")
@@ -69,8 +69,8 @@ class Process:
         from quorum.connectors.alerts.channels import open_channels
         from quorum.connectors.alerts.routes import load_routes
         from quorum.connectors.alerts.transports import url_in
-        from quorum.streams.alerts.courier import Dispatch
-        from quorum.streams.alerts.links import Links
+        from quorum.streams.alerts.confirmation_links import Links
+        from quorum.streams.alerts.delivery import Dispatch
 
         routes = load_routes(path)
         heartbeat = url_in(routes.heartbeat_env) if routes.heartbeat_env else ""

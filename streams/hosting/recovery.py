@@ -10,7 +10,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, StoreError
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import newest_position
 from quorum.streams.kafka.settings import Kafka, partition_of

@@ -17,21 +17,21 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.topics import Role as User
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.hosting.recovery import refuse_archived, starts_of
 from quorum.streams.kafka import admin
+from quorum.streams.kafka.access_errors import await_rights
 from quorum.streams.kafka.cluster import wait_until
-from quorum.streams.kafka.denials import await_rights
 from quorum.streams.kafka.permissions import feed_roles
 from quorum.streams.kafka.settings import kafka_from
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
     from quorum.streams.live import Role
-    from quorum.streams.moving import Move
+    from quorum.streams.move_to_kafka import Move
     from quorum.streams.processing.book_feeds import FeedPlan
     from quorum.streams.processing.workers import ProcessedRole
 
@@ -54,7 +54,7 @@ class Service(Process):
     def move_of(self, books: Sequence[Book]) -> Move:
         """Return the move of the one book, which may be done. Raises BookError if it has no embedded log."""
         from quorum.streams.embedded.log import EmbeddedLog
-        from quorum.streams.moving import Move
+        from quorum.streams.move_to_kafka import Move
 
         book, *others = books
         if others:
@@ -189,7 +189,7 @@ class Service(Process):
 def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
     """Return the process of a feed. Raises QuorumError unless the file defines it."""
     from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
-    from quorum.streams.processing.feeding import FeedHost
+    from quorum.streams.processing.feed_host import FeedHost
 
     feeds = load_feeds(path)
     settings = feeds[one_of(sorted(feeds), name, "feed")]

@@ -14,7 +14,7 @@ from quorum.schemas.events.control import BacklogFound, BookChangeRequested, Boo
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.journal.intake import identity_of
-from quorum.streams.records import EntryHead
+from quorum.streams.raw_records import EntryHead
 
 TICK_NS = NS_PER_S
 """Interval of clock entries, in ns."""

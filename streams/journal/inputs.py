@@ -27,7 +27,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader, blocked
 from quorum.streams.kafka.records import is_moved, report_skipped
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 
 MAX_RECORDS = 5_000
 """Maximum number of records per poll."""

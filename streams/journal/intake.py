@@ -29,7 +29,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, PAPER_FILLS, TOPIC_OF, TOPICS_OF
 from quorum.strategies.runtime import UntrustedError, live
-from quorum.streams.records import Record, refusal
+from quorum.streams.raw_records import Record, refusal
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""

@@ -18,7 +18,7 @@ from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.supervision import Part, Turns
 
 POLL_S = 0.5

@@ -37,7 +37,7 @@ from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import places_of
 from quorum.streams.monitoring.metrics import SequencerMeter
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from quorum.streams.supervision import Part, Turns
 
 TRANSACTION_S = 0.005

@@ -23,7 +23,7 @@ from quorum.schemas.topics import Topic
 from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
 from quorum.streams.journal.intake import Head
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 
 MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""

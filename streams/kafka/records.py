@@ -23,7 +23,7 @@ from quorum.schemas.wire import Headers
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import MOVED, Position, unpack
 from quorum.streams.monitoring.logs import Repeats
-from quorum.streams.records import EntryHead, read_head
+from quorum.streams.raw_records import EntryHead, read_head
 
 E = TypeVar("E", bound=Event)
 LOST_HEADERS: Headers = [("unreadable-headers", None)]

@@ -19,9 +19,9 @@ from typing import cast
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.archive.lake.kafkarecord import all_packed
+from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.kafka_record import all_packed
 from quorum.archive.lake.layout import Fields
-from quorum.archive.lake.links import Manifest
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.kafka.cluster import NO_TOPIC, no_topic

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -30,7 +30,7 @@ from quorum.streams.kafka.reading import await_commits, newest_position, read_ba
 from quorum.streams.kafka.records import JournalRecord, position_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import MOVED, Position
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.restore import CREATE_TIME
 from quorum.streams.lake.writer import Writer
 

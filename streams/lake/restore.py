@@ -19,7 +19,7 @@ from confluent_kafka import KafkaException, Message
 from msgspec.structs import replace
 
 from quorum.archive.lake.chains import Partition, read_settled
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.records import segments_of
 from quorum.archive.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
@@ -37,7 +37,7 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.lake.writer import Writer
-from quorum.streams.records import EntryHead, read_head
+from quorum.streams.raw_records import EntryHead, read_head
 
 THREADS = 4
 SWITCH_S = 0.0001

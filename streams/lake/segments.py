@@ -14,8 +14,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.archive.lake.chain_elements import Manifest
 from quorum.archive.lake.layout import Fields, RawColumns
-from quorum.archive.lake.links import Manifest
 from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError

@@ -17,16 +17,20 @@ from typing import cast
 import msgspec
 from msgspec.structs import replace
 
-from quorum.display import formats
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
+from quorum.archive.reader.archive import Archive
+from quorum.archive.reader.files import WRITTEN_MS, SourceFile, extent, tables
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import LAKE, journal_files, lake_files
 from quorum.connectors.voters import offline_voters
+from quorum.display import formats
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, verdict_id
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.replay.engine import retrieved
 from quorum.replay.run import timing
 from quorum.replay.settings import Progress, Settings
-from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_MS, Event
@@ -47,10 +51,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.topics import BOOKS, ORDERS, PROGRESS, TOPIC_OF
-from quorum.archive.reader.files import WRITTEN_MS, SourceFile, extent, tables
-from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.locate import LAKE, journal_files, lake_files
-from quorum.archive.reader.sources import Archive
 from quorum.storage.log import FileLog
 from quorum.storage.rundir import BOOK, new_run
 from quorum.streams.desk.bookhost import BookHost

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from confluent_kafka import KafkaError as ClientError
 from confluent_kafka import KafkaException, Message, Producer
 
-from quorum.archive.lake.kafkarecord import KafkaRecord, unpacked
+from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS
 from quorum.streams.kafka.reading import Reader

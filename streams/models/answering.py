@@ -1,6 +1,6 @@
 """The gateway's step: asks each question's model, or recalls its answer, and publishes the verdicts.
 
-Calls over a network cost money: `streams.models.accounts` decides whether a call is allowed, `streams.models.recall`
+Calls over a network cost money: `budgets.py` decides whether a call is allowed, and `answer_cache.py`
 whether it is needed at all. The host reads the questions and opens the accounts. Call all methods from its thread.
 """
 
@@ -22,11 +22,11 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallStarted, VerdictGiven, VerdictRequested
-from quorum.streams.models.accounts import Account, ModelClients, alert_of
-from quorum.streams.models.asking import Asking, drained, latency_ms
-from quorum.streams.models.limits import Circuit, State, terms_of
-from quorum.streams.models.recall import Key, Recall, repeated
-from quorum.streams.models.searching import Searching
+from quorum.streams.models.answer_cache import Key, Recall, repeated
+from quorum.streams.models.budgets import Account, ModelClients, alert_of
+from quorum.streams.models.concurrent_calls import Asking, drained, latency_ms
+from quorum.streams.models.document_search import Searching
+from quorum.streams.models.rate_limits import Circuit, State, terms_of
 from quorum.streams.monitoring import metrics
 
 REMEMBERED_ANSWERS = 20_000

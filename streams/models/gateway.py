@@ -28,14 +28,14 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.models.accounts import ModelClients
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.models.answering import Answering
-from quorum.streams.models.asking import latency_ms
-from quorum.streams.models.calls import CallLogs
-from quorum.streams.models.tooldata import live_clients
+from quorum.streams.models.budgets import ModelClients
+from quorum.streams.models.call_logs import CallLogs
+from quorum.streams.models.concurrent_calls import latency_ms
+from quorum.streams.models.tool_data import live_clients
 from quorum.streams.monitoring.health import Health
-from quorum.streams.records import Record, refusal
+from quorum.streams.raw_records import Record, refusal
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 GROUP = "gateway"

@@ -20,7 +20,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.storage.warm_up_bars import CLOSED_NS, ROUND_THE_CLOCK
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import Author, LivePredictor
-from quorum.streams.eventlog import EventLog, Publisher
+from quorum.streams.event_log import EventLog, Publisher
 from quorum.streams.journal.registry import Registry
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, supervise

@@ -21,7 +21,7 @@ import msgspec
 from aiohttp import web
 from prometheus_client import CONTENT_TYPE_LATEST, generate_latest
 
-from quorum.connectors.serving import Page, serving
+from quorum.connectors.bounded_http_server import Page, serving
 from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.changes import settings_sha256
 from quorum.connectors.files.trust import may_run_live
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import check_book
@@ -21,9 +21,9 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import LOST_SETTINGS, Registry
-from quorum.streams.ops.operators import signed
+from quorum.streams.ops.command_signing import signed
 
 
 def present_state(event_log: EventLog, name: str, named: Sequence[Code] = ()) -> BookHost:

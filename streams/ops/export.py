@@ -20,7 +20,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 
 
 class Exported(msgspec.Struct, frozen=True):

@@ -56,7 +56,7 @@ from quorum.schemas.topics import (
     TOPICS_OF,
 )
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.ops.bookview import BookView
+from quorum.streams.ops.book_view import BookView
 
 PORTFOLIO = "portfolio"
 ALL = 1 << 62

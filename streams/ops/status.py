@@ -8,7 +8,7 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import BreakerTripped
-from quorum.streams.ops.bookview import BookView
+from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.overview import Overview, Watcher
 
 

@@ -8,7 +8,7 @@ from logging import getLogger
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import BOOKS
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.ops.commands import command
 from quorum.streams.supervision import Part, Turns
 

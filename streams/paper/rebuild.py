@@ -18,7 +18,7 @@ from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
-from quorum.replay.exchange.listing import Listing
+from quorum.replay.exchange.instrument_orders import Listing
 from quorum.replay.exchange.state import Lot, empty_state
 from quorum.schemas.base import derived_event
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested

@@ -14,7 +14,7 @@ from queue import SimpleQueue
 
 from msgspec.structs import replace
 
-from quorum.connectors.feeds.implied import LEVELS, implied_feeds, lacking_depth, unfed
+from quorum.connectors.feeds.from_instruments import LEVELS, implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
 from quorum.schemas.base import derived_event
@@ -25,12 +25,12 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, PROGRESS
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.monitoring.health import Health
-from quorum.streams.ops.history import check_feeds, history_ends, venue_histories
+from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.ops.warmup import WarmUp
-from quorum.streams.processing.feeding import FeedAlert, FeedHost, newest_events
+from quorum.streams.processing.feed_host import FeedAlert, FeedHost, newest_events
 from quorum.streams.shutdown import END_S
 from quorum.streams.supervision import Part, Threads, Turns, supervise
 

@@ -17,10 +17,10 @@ import msgspec
 import pyarrow as pa
 from confluent_kafka import KafkaException, TopicPartition
 
+from quorum.archive.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.connectors.models.budget import ALL, CapAlert, CappedBudget, OverBudgetError
 from quorum.connectors.models.comprehend import MAX_TEXTS, NAME, THRESHOLD, cost, readable
 from quorum.connectors.models.provider import FREE, CallError
-from quorum.archive.processed.sentiment import INTERVAL_NS, Hour, hours_of, measured, measurement_id
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import KafkaError
@@ -31,7 +31,7 @@ from quorum.streams.kafka import reading
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import PARTITIONS_OF
-from quorum.streams.models.limits import Circuit
+from quorum.streams.models.rate_limits import Circuit
 from quorum.streams.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
 from quorum.streams.processing.windows import Windows, sentiment_windows
 

@@ -11,19 +11,19 @@ from msgspec import structs
 
 from quorum.agents.desk import Desk
 from quorum.agents.series.quoted import QUOTED
+from quorum.archive.reader.archive import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
-from quorum.replay.past import Past
 from quorum.replay.settings import Progress, Settings
+from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, KafkaError
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.rundir import new_run
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.ops.export import Exported, export

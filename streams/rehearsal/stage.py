@@ -20,8 +20,10 @@ from confluent_kafka import Message, Producer
 from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
+from quorum.archive.reader.archive import Archive, archived_inputs
+from quorum.archive.reader.event_reader import RANKS
 from quorum.replay.engine import CLOCK_RANK, MARKET_RANK
-from quorum.replay.exchange.carry import is_night_after
+from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.pace import WallPacer
 from quorum.schemas.base import NS_PER_MIN, Event, derived_id
 from quorum.schemas.book.book import Book
@@ -31,8 +33,6 @@ from quorum.schemas.events.operations import JournalProcessed, RecordRefused
 from quorum.schemas.events.verdicts import QuestionAsked, Response
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
-from quorum.archive.reader.records import RANKS
-from quorum.archive.reader.sources import Archive, archived_inputs
 from quorum.streams.desk.progress import part_key, processed
 from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS
@@ -44,7 +44,7 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import places_of
 from quorum.streams.paper.account import PaperBook, snapshot_key
 from quorum.streams.paper.executor import PaperExecutor
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from quorum.streams.supervision import Part, Turns
 
 PART = "sequencer"

@@ -11,9 +11,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from quorum.runtime import jit
 from quorum.agents.common.frame import Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import Specialized, in_place, inlined, kernel
+from quorum.runtime import jit
 from quorum.schemas.errors import QuorumError
 
 STEP = 1.0

@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.command_outcome import Outcome
 from tests.agents.answers import canceled, expired, filled
 from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, confirm, decline, kill, make_input, pause, rules
 from tests.agents.scene import Scene, all_of, cancels, kinds, only

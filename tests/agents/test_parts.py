@@ -24,7 +24,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed, SeriesPublished
 from quorum.schemas.events.parts import CandlesPart, ValuePart
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, QuestionAsked
-from quorum.storage.history import History, bar_tables
+from quorum.storage.warm_up_events import History, bar_tables
 from tests.agents.answers import filled, verdict
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
 from tests.agents.scene import Scene, all_of, only

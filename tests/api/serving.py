@@ -17,11 +17,11 @@ from quorum.api.app import create_app
 from quorum.api.security.access import Access, Rate
 from quorum.api.security.credentials import SCOPES, Credentials, Scope
 from quorum.api.security.guard import PROOF
+from quorum.api.served_books import Sources
 from quorum.api.server import listen, server_of
-from quorum.api.sources import Sources
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.patience import PATIENCE_S, wait_for
 
 if TYPE_CHECKING:

@@ -16,7 +16,7 @@ from websockets.sync.client import connect
 from quorum.api.errors import without_paths
 from quorum.api.security.access import Rate
 from quorum.api.security.credentials import LINK_S, READ_ONLY, SCOPES, Credentials
-from quorum.api.sources import Sources
+from quorum.api.served_books import Sources
 from quorum.schemas.errors import QuorumError
 from tests.api.serving import Server, serving
 from tests.patience import PATIENCE_S, is_reached, wait_for

@@ -17,17 +17,17 @@ import msgspec
 import pytest
 
 from quorum.agents.desk import Desk
+from quorum.archive.reader.archive import open_archive
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.state import BookState
-from quorum.reports.timeline.reading import CHANGED, read_timeline
+from quorum.reports.timeline.run_loader import CHANGED, read_timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import EVENT_TYPES
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.rundir import RunDir
 from tests.api.serving import serving
 from tests.reports.timeline.truth import assert_equal, daily_profit
@@ -175,7 +175,7 @@ def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tm
         assert CHANGED not in get(server.client(), "run:demo", "state")["caveats"]
 
 
-@pytest.mark.parametrize("reader", ["quorum.api.sources._runs_in", "quorum.api.sources._written_at"])
+@pytest.mark.parametrize("reader", ["quorum.api.served_books._runs_in", "quorum.api.served_books._written_at"])
 def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
     client: httpx2.Client, book: str, monkeypatch: pytest.MonkeyPatch, reader: str
 ) -> None:

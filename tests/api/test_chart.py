@@ -20,7 +20,7 @@ from quorum.api.chart.view import chart_of
 from quorum.reports.candles import candle_of
 from quorum.reports.pages import preview
 from quorum.reports.pages.chart import Chart, extremes
-from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked

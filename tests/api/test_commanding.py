@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from quorum.api.commanding import Commander, Receipt
+from quorum.api.idempotent_commands import Commander, Receipt
 from quorum.api.security.credentials import Credential
 from quorum.schemas.events.control import KillSwitchPulled
-from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.command_outcome import Outcome
 
 CALLER = Credential(kind="token", name="ann", scopes=frozenset({"operate"}), expires_s=0)
 

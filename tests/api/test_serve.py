@@ -15,8 +15,8 @@ import httpx2
 import pytest
 
 from quorum.api.security.credentials import Credentials
+from quorum.api.served_books import Sources
 from quorum.api.server import listen
-from quorum.api.sources import Sources
 from quorum.cli.main import EXTRAS
 from quorum.schemas.errors import KafkaError
 from tests.cli.commands import quorum, refusal

@@ -16,8 +16,8 @@ import msgspec
 import pytest
 
 from quorum.api.routes import whatif
-from quorum.api.sources import Source
-from quorum.replay.difference import child
+from quorum.api.served_books import Source
+from quorum.replay.difference import child_process
 from quorum.schemas.book.code import Code
 from tests.api.serving import Server, serving
 from tests.patience import PATIENCE_S, wait_for
@@ -108,7 +108,7 @@ def test_a_what_if_ends_at_a_limit_and_leaves_nothing(
     run: Path, url: str, tmp_path: Path, limit: str, value: int, expected: str
 ) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(child, limit, value)
+        patch.setattr(child_process, limit, value)
         patch.setattr("tempfile.tempdir", str(tmp_path))
         with serving(run) as server:
             assert not list(tmp_path.glob("quorum-what-if-*")), "a kill would leave it behind"

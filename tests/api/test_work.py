@@ -340,7 +340,7 @@ def test_a_cancel_leaves_no_file_and_no_process(desk: Desk, tmp_path: Path, monk
     held = f"os.system('(touch {tmp_path}/held; sleep 600) > {pipe}')"
     program = tmp_path / "python"
     program.write_text(
-        f"#!{sys.executable}\nimport os, runpy, sys\nfrom quorum.storage.newfolder import NewFolder\n"
+        f"#!{sys.executable}\nimport os, runpy, sys\nfrom quorum.storage.atomic_folder import NewFolder\n"
         f"NewFolder.publish = lambda *_: {held}\ndel sys.argv[1:-1]\n"
         "runpy.run_module('quorum.cli.job', None, '__main__')"
     )

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from quorum.cli.command_suggestions import GUESSES
 from quorum.cli.commands import ALIASES, COMMANDS, all_commands
-from quorum.cli.guesses import GUESSES
 from tests.architecture.tree import ROOT
 
-SKIPPED = {"tests", "quorum", "requirements", "build", "out", "runs", "site", "CHANGELOG.md"}
+SKIPPED = {"tests", "requirements", "build", "out", "runs", "site", "CHANGELOG.md"}
 SUFFIXES = {".md", ".py", ".yaml", ".yml", ".html", ".js", ".sh", ".tf", ".tpl", ".service", ".ipynb", ""}
 VALUE = "…"
 """Stands for a field of an f-string."""

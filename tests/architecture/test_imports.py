@@ -12,7 +12,7 @@ from importlib.metadata import packages_distributions
 
 import pytest
 
-from tests.architecture.tree import ROOT, Source, imports, packages, parse, sources
+from tests.architecture.tree import ROOT, Source, imports, linked, packages, parse, sources
 
 PACKAGES = packages()
 UNSHIPPED = frozenset({"tests", "benchmarks", "examples"})
@@ -43,7 +43,9 @@ def declared_modules() -> frozenset[str]:
 
 def test_every_package_is_assigned_to_a_layer() -> None:
     contracts = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["tool"]["importlinter"]["contracts"]
-    assert [folder.removeprefix("quorum/") for folder in PACKAGES] == sorted(name for layer in contracts[0]["layers"] for name in layer.split(" | "))
+    assert [folder.removeprefix("quorum/") for folder in PACKAGES] == sorted(
+        name for layer in contracts[0]["layers"] for name in layer.split(" | ")
+    )
 
 
 def test_every_third_party_import_is_declared() -> None:
@@ -101,7 +103,7 @@ def test_packages_are_imported_only_through_quorum(folder: str) -> None:
 
 
 def is_bare(name: str) -> bool:
-    return name.split(".", maxsplit=1)[0] in PACKAGES
+    return name.split(".", maxsplit=1)[0] in linked()
 
 
 def test_detects_an_undeclared_import() -> None:

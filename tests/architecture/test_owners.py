@@ -11,7 +11,6 @@ from weakref import ProxyTypes
 
 import pytest
 
-from quorum.runtime import jit
 from quorum.agents import desk, pipeline
 from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
@@ -19,6 +18,7 @@ from quorum.agents.risk.breakers import losses, rolling
 from quorum.agents.state.agent import Agent
 from quorum.agents.strategy import exits, gap, rule
 from quorum.agents.strategy.agent import Strategy
+from quorum.runtime import jit
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.decisions import TradeApproved

@@ -11,7 +11,12 @@ UNIX_ONLY = re.compile(
     r"|\bos[.](?:fork|getuid|geteuid|killpg|pread|pwrite|setsid|sched_\w+)\b"
     r"|\bsignal[.](?:setitimer|SIG(?:ALRM|HUP|KILL|PROF|USR\d|VTALRM))\b"
 )
-WITH_A_WAY_FOR_WINDOWS = {"quorum/api/server.py", "connectors/files/locks.py", "replay/run.py", "quorum/strategies/confined.py"}
+WITH_A_WAY_FOR_WINDOWS = {
+    "quorum/api/server.py",
+    "connectors/files/locks.py",
+    "replay/run.py",
+    "quorum/strategies/confined_process.py",
+}
 NEEDS_UNIX = (
     "quorum/testkit/drills/",
     "quorum/api/work/jobs.py",  # refuses to start a job on Windows

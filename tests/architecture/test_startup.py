@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from quorum.cli.commands import COMMANDS
-from quorum.replay.software import this_software
+from quorum.replay.code_version import this_software
 from tests.architecture.tree import ROOT
 
 SLOW = frozenset("jinja2 msgspec nltk numba numpy pandas plotly pyarrow rich textblob yaml".split())

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from benchmarks.driftless import MOST_ERRORS, profit
-from quorum.replay.exchange import listing
+from quorum.replay.exchange import instrument_orders
+from quorum.replay.exchange.bar_path import Leg
 from quorum.replay.exchange.matching import Hit, first_hit
-from quorum.replay.exchange.path import Leg
 from quorum.replay.exchange.state import Moment, Working
 
 CASE = "collar, stop", "thin bars, 100 ms", range(5)
@@ -29,5 +29,5 @@ def test_a_stop_that_spares_the_rest_of_its_entry_is_detected(monkeypatch: pytes
         hits = (first_hit(stops, bar, Leg("inside", leg.start, extreme), entered) for extreme in bar.values[1:3])
         return next(filter(None, hits), found)
 
-    monkeypatch.setattr(listing, "first_hit", stops_first)
+    monkeypatch.setattr(instrument_orders, "first_hit", stops_first)
     assert profit(*CASE).errors > MOST_ERRORS

@@ -16,8 +16,8 @@ from playwright.sync_api import Page, expect
 from quorum.display.formats import number
 from quorum.reports.pages import preview
 from quorum.reports.pages.outputs import finish
-from quorum.reports.timeline import reading
-from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline import run_loader
+from quorum.reports.timeline.run_loader import read_timeline
 from quorum.storage.study import Study, StudyRow
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
@@ -104,7 +104,7 @@ def test_a_long_run_shows_candles_and_fills_before_its_log_is_read(
         quorum("replay", *Path(str(toy.sources.all()[0].folder)).parent.glob("*.yaml"), "--out", tmp_path / "run").code
         == 0
     )
-    monkeypatch.setattr(reading, "read_timeline", lambda folder: may_read.wait(PATIENCE_S) and read_timeline(folder))
+    monkeypatch.setattr(run_loader, "read_timeline", lambda folder: may_read.wait(PATIENCE_S) and read_timeline(folder))
     with serving(tmp_path / "run") as server:
         server.log_in(tab)
         tab.get_by_role("link", name="Timeline").click()

@@ -12,15 +12,15 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.cli.cluster import send
 from quorum.cli.live.pending import trade_line
+from quorum.cli.live_connection import send
 from quorum.cli.ops import letters
 from quorum.cli.ops.letters import escaped, line_of
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.operations import RecordRefused
-from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.command_outcome import Outcome
 from tests.agents.builders import BTC, at
 from tests.cli.commands import ROOT, quorum, refusal
 from tests.streams.test_overview import event

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.folders import write
+from quorum.archive.layout import write
 from quorum.schemas.base import NS_PER_MIN
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar, table, tweet

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.backfill import venue
-from quorum.connectors.feeds.venue import TRAITS
+from quorum.archive.backfill import exchange_history
+from quorum.connectors.feeds.ccxt_exchange import TRAITS
 from quorum.schemas.base import NS_PER_MS
 from tests.cli.commands import CommandResult, quorum, refusal
 from tests.connectors.backfill.exchanges import Market, serving
@@ -26,9 +26,9 @@ def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
     """Serve two days of one-minute candles as a fake Binance that the command reaches by its usual name."""
     market = Market(candles=candles(2 * 1440, 100, 101))
     with serving("binance", market) as urls:
-        connect = venue.connect
+        connect = exchange_history.connect
         monkeypatch.setattr(
-            venue, "connect", lambda name: unthrottled(name, urls) if name == "binance" else connect(name)
+            exchange_history, "connect", lambda name: unthrottled(name, urls) if name == "binance" else connect(name)
         )
         monkeypatch.setattr("tests.connectors.backfill.fetching.connect", connect)
         yield market, tmp_path / "archive"

@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from quorum.connectors.models import client
-from quorum.replay.cassette import ask
+from quorum.replay.cassette import ask_models
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
 from quorum.storage.cassette import read_cassette
 from tests.cli.commands import CommandResult, quorum
@@ -63,7 +63,7 @@ def kept(folder: Path, kind: type) -> list[Any]:
 def test_a_streak_of_failures_stops_the_paying(
     reason: str, tmp_path: Path, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ask, "MAX_FAILURES", 4)
+    monkeypatch.setattr(ask_models, "MAX_FAILURES", 4)
     server.plays([NO_VOTES[reason]])
     result = run("replay", tmp_path, server)
     assert (result.code, result.out) == (1, "")

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.research.experiments.store import FILE, Store
+from quorum.research.experiments.result_store import FILE, Store
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.strategies.confined import confined
+from quorum.strategies.confined_process import confined
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.patience import PATIENCE_S
 from tests.strategies.models import BTC, write_model
@@ -57,7 +57,7 @@ def test_a_sweep_imports_nothing_from_the_working_directory(command: list[str], 
 def test_the_workers_of_a_notebook_get_a_safe_path_and_the_notebook_keeps_its_own() -> None:
     program = """
 import os, sys
-from quorum.replay.pool import run_in_order
+from quorum.replay.process_pool import run_in_order
 os.chdir("stranger")
 before = sys.path.copy(), dict(os.environ)
 (seen,) = run_in_order(eval, ["__import__('sys').path, __import__('sys').flags.safe_path"], 1)
@@ -83,7 +83,10 @@ def test_a_voter_imports_nothing_through_an_empty_entry_of_pythonpath(monkeypatc
 
 def test_numba_takes_no_settings_from_the_working_directory() -> None:
     Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0\nnum_threads: 0")
-    for loading in ("import quorum.runtime.jit; quorum.runtime.jit.load_numba()", "import quorum.strategies.translate"):
+    for loading in (
+        "import quorum.runtime.jit; quorum.runtime.jit.load_numba()",
+        "import quorum.strategies.numba_translation",
+    ):
         program = f"{loading}; import numba; print(numba.config.CACHE_DIR, numba.config.BOUNDSCHECK)"
         assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from quorum.cli.command_suggestions import GUESSES
 from quorum.cli.commands import COMMANDS, PANELS, all_commands
-from quorum.cli.guesses import GUESSES
 from tests.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"

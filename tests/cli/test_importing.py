@@ -13,8 +13,8 @@ import msgspec
 import pytest
 from typer.testing import CliRunner, Result
 
-from quorum.cli.main import app
 from quorum.archive.importers.report import Report
+from quorum.cli.main import app
 from quorum.schemas.errors import ArchiveError, QuorumError
 from tests.connectors.importers.files import bar_lines, contents, rows, text_file
 from tests.tiers import sampled

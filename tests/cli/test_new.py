@@ -16,7 +16,7 @@ from typer.testing import CliRunner, Result
 
 from quorum.cli.main import app
 from quorum.connectors.files.docstrings import setting_docs
-from quorum.connectors.files.strictyaml import parse_yaml
+from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.jsonschema import book_schema

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.cli.cluster import NOT_YET
+from quorum.cli.live_connection import NOT_YET
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
-from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.command_outcome import Outcome
 from tests.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
@@ -103,7 +103,7 @@ def test_applying_another_limit_needs_a_reason(
     registry, request = Mock(books=[load_book(BOOK)], retired=set()), Mock()
     for name, result in (("cli.live.books.log_of", Mock()), ("streams.journal.registry.loaded_registry", registry)):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=result))
-    monkeypatch.setattr("quorum.streams.ops.effects.effects", Mock(return_value=["a change"]))
+    monkeypatch.setattr("quorum.streams.ops.change_preview.effects", Mock(return_value=["a change"]))
     monkeypatch.setattr("quorum.cli.live.books.send", request)
     monkeypatch.setenv(f"QUORUM_{variable}", "7")
     ended = quorum("books", "apply", BOOK, "--yes", "--reason", reason)

@@ -16,7 +16,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.prompts import Prompt
 from quorum.storage.book.files import load_book
-from quorum.storage.book.promptfile import SHIPPED
+from quorum.storage.book.prompt_file import SHIPPED
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum
 

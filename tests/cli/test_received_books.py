@@ -22,7 +22,7 @@ from quorum.connectors.environment import VARIABLES, keys_restored, withhold_key
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_own_folder, is_trusted, may_run_live
 from quorum.connectors.keys import origin_of, secret_in
-from quorum.replay.pool import run_in_order
+from quorum.replay.process_pool import run_in_order
 from quorum.storage.book.files import load_book, trust_books
 from quorum.strategies import load
 from quorum.strategies.model.define import model_in

@@ -20,7 +20,7 @@ import pytest
 
 from quorum.runtime.crashes import CRASHED
 from quorum.schemas import errors
-from quorum.storage.newfolder import WRITING
+from quorum.storage.atomic_folder import WRITING
 from tests.cli.commands import EXAMPLES, ROOT, SESSION, quorum, refusal
 from tests.patience import PATIENCE_S
 

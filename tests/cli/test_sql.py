@@ -16,7 +16,7 @@ import pytest
 
 from quorum.archive.processed.build import build
 from quorum.archive.sql import database
-from quorum.archive.sql.builtin import QUERIES
+from quorum.archive.sql.named_queries import QUERIES
 from quorum.connectors.store.opening import open_store
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.conftest import on_servers

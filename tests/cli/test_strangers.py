@@ -17,12 +17,12 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.archive import listing
-from quorum.connectors.files import parquet, unpacking
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.records import read_table
 from quorum.archive.processed.build import build
+from quorum.connectors.files import parquet, size_limits
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.replay import _table_difference
 from quorum.schemas.errors import ArchiveError, StoreError
@@ -62,7 +62,7 @@ def zipped() -> bytes:
 @pytest.fixture
 def small(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lower the size allowed for any unpacked file to 1 MiB, so that test bombs stay small."""
-    for module in (unpacking, parquet):
+    for module in (size_limits, parquet):
         monkeypatch.setattr(module, "FREE_BYTES", FREE)
 
 

@@ -16,18 +16,18 @@ from typer.testing import CliRunner, Result
 from quorum.agents.executor.state import sealed
 from quorum.cli.main import app
 from quorum.connectors.venues import credentials
+from quorum.connectors.venues.adapter_choice import ADAPTERS, open_venue
 from quorum.connectors.venues.credentials import Credentials, credentials_of
-from quorum.connectors.venues.opening import ADAPTERS, open_venue
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, QuorumError, SecretError, VenueError
 from quorum.schemas.venue import Access
-from quorum.streams.executor.checks import check_holdings, disagreement
-from quorum.streams.executor.executing import require_safe
+from quorum.streams.executor.account_checks import check_holdings, disagreement
+from quorum.streams.executor.live_executor import require_safe
 from quorum.streams.hosting.embedded import capped_by_file
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine

@@ -10,8 +10,8 @@ import pytest
 
 from quorum.display.formats import parse_iso
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import SharedData
 from quorum.reports.measures.curves import returns_per_year
+from quorum.research.experiments.sweep import SharedData
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book

@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import corrected
 from quorum.schemas.base import Event
@@ -29,7 +30,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.cassette import CassetteWriter
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, quorum, refusal

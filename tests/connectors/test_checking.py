@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.folders import SCHEMAS, write
 from quorum.archive.importers.settings import Settings
-from quorum.archive.inspection.checking import Found, check_archive
+from quorum.archive.inspection.data_faults import Found, check_archive
+from quorum.archive.layout import SCHEMAS, write
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError

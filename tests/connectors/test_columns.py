@@ -7,7 +7,7 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.columns import faults
+from quorum.archive.column_checks import faults
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.checks import LATEST_NS, check
 from quorum.schemas.errors import RefusedError

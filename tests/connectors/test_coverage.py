@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.folders import write
 from quorum.archive.inspection.coverage import CELL_HOURS, Covered, cells, coverage, rows_in, series_name, shares
+from quorum.archive.layout import write
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN
 from tests.replay.archives import BTC, DAY, archive, bar, table, trade, tweet

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.documents.files import Stated, read_documents
-from quorum.connectors.files import unpacking
+from quorum.connectors.files import size_limits
 from quorum.schemas.errors import ArchiveError
 
 
@@ -30,18 +30,18 @@ def test_blocks_give_the_same_lines(tmp_path_factory: pytest.TempPathFactory, co
     path = tmp_path_factory.getbasetemp() / "lines"
     path.write_bytes(content)
     with pytest.MonkeyPatch.context() as patch, path.open("rb") as file:
-        patch.setattr(unpacking, "BLOCK_BYTES", block)
-        patch.setattr(unpacking, "MAX_LINE_BYTES", 8)
+        patch.setattr(size_limits, "BLOCK_BYTES", block)
+        patch.setattr(size_limits, "MAX_LINE_BYTES", 8)
         whole = file.readlines()
         short = [*takewhile(lambda line: len(line) <= 8, whole)]
         refusal = [f"{path}: line {len(short) + 1} has more than 8 bytes"] if short != whole else []
-        assert read(unpacking.file_lines(path)) == [*short, *refusal]
+        assert read(size_limits.file_lines(path)) == [*short, *refusal]
 
 
 def test_packed_documents_have_the_limit_of_other_imports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path, stated = tmp_path / "filings.jsonl.gz", Stated(known_at="2024-01-02", key="AAPL")
     path.write_bytes(gzip.compress('{"text": "Sales rose."}\r\n'.encode("utf-8-sig") + b" " * 1_000_000))
     assert [each.passages for each in read_documents(path, stated)] == [{1: "Sales rose."}]
-    monkeypatch.setattr(unpacking, "FREE_BYTES", 0)
+    monkeypatch.setattr(size_limits, "FREE_BYTES", 0)
     with pytest.raises(ArchiveError, match="unpacks to more than 100 times"):
         list(read_documents(path, stated))

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from quorum.connectors import serving as module
-from quorum.connectors.serving import CONNECTIONS, body_of, serving
+from quorum.connectors import bounded_http_server as module
+from quorum.connectors.bounded_http_server import CONNECTIONS, body_of, serving
 from tests.connectors.feeds.texts_told import until
 from tests.patience import PATIENCE_S
 

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.connectors.files.strictyaml import MAX_BYTES, MAX_DEPTH, InvalidFileError, parse_yaml, read_yaml
+from quorum.connectors.files.strict_yaml import MAX_BYTES, MAX_DEPTH, InvalidFileError, parse_yaml, read_yaml
 from tests.architecture.tree import ROOT
 from tests.patience import cpu_limit
 

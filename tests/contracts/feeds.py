@@ -18,7 +18,7 @@ from quorum.connectors.feeds.protocol import Feed
 from quorum.schemas.base import Event
 from quorum.schemas.errors import FeedError
 from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feeding import HostSink
+from quorum.streams.processing.feed_host import HostSink
 from tests.patience import PATIENCE_S
 from tests.tiers import sized
 

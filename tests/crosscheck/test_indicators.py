@@ -12,7 +12,7 @@ import pytest
 
 from quorum import indicators as ta
 from quorum.agents.common.frame import Floats
-from quorum.strategies.columns import IndicatorColumns
+from quorum.strategies.indicator_columns import IndicatorColumns
 from tests.agents.indicators.charts import random_chart
 from tests.crosscheck.conftest import MISSING_PEER
 

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.feeds.actions import Actions
+from quorum.connectors.feeds.corporate_actions import Actions
 from quorum.connectors.feeds.settings import ActionsFeed
 from quorum.display.formats import day
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.replay.software import Software
+from quorum.replay.code_version import Software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import LogError, ReplacedError

@@ -21,7 +21,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.streams.hosting.embedded import take_waiting_changes
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.ops.changes import Start, start_of
-from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.command_outcome import Outcome
 from tests.agents.builders import BTC
 from tests.cli.commands import quorum
 from tests.embedded.rig import BOOK, Rig, running

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Pause
 from quorum.api.routes.overview import list_books
 from quorum.api.routes.trading import get_account
-from quorum.api.sources import Sources
-from quorum.cli.live.terminal import Terminal, _title
+from quorum.api.served_books import Sources
+from quorum.cli.live.paper_dashboard import Terminal, _title
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.files.trust import trust
@@ -44,13 +44,13 @@ from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, requests_of
 from quorum.schemas.topics import ORDERS, VERDICTS
-from quorum.streams.alerts.courier import Dispatch
+from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.embedded import log as embedded_log
 from quorum.streams.embedded.alerter import Alerter
 from quorum.streams.embedded.executor import Halts
 from quorum.streams.embedded.gateway import Gateway
-from quorum.streams.ops.effects import effects
-from quorum.streams.ops.following import READ
+from quorum.streams.ops.change_preview import effects
+from quorum.streams.ops.live_timelines import READ
 from quorum.streams.supervision import Threads
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.agents.builders import BTC, make_book
@@ -275,14 +275,14 @@ def test_the_terminal_names_the_account(testnet: bool, words: str) -> None:
 
 
 def test_status_has_the_equity_before_the_first_mark(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.cluster._has_local_broker", lambda: False)
+    monkeypatch.setattr("quorum.cli.live_connection._has_local_broker", lambda: False)
     with running(now=recently()) as rig:
         (shown,) = json.loads(quorum("status", "--json").out)["books"]
     assert (Decimal(shown["equity"]), shown["equity_at"]) == (BOOK.cash, rig.now)
 
 
 def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.cluster._has_local_broker", lambda: False)
+    monkeypatch.setattr("quorum.cli.live_connection._has_local_broker", lambda: False)
     with running(now=recently()) as rig, running(replace(BOOK, name="second"), recently()):
         rig.open_position()
         shown = {each["book"]: each["positions"] for each in json.loads(quorum("status", "--json").out)["books"]}
@@ -333,12 +333,12 @@ def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureF
             out = capsys.readouterr().out
             assert ("Bought" in out or "Sold" in out) == (started_after < fill.seq)
             assert f"stop at {stop.level:.10g}" in out
-        with patch("quorum.cli.cluster._has_local_broker", return_value=False):
+        with patch("quorum.cli.live_connection._has_local_broker", return_value=False):
             assert f"stop {stop.level:.10g}" in quorum("status").out
 
 
 def test_status_shows_a_book_until_its_move_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.cluster._has_local_broker", lambda: False)
+    monkeypatch.setattr("quorum.cli.live_connection._has_local_broker", lambda: False)
     with running() as rig:
         rig.open_position()
         assert rig.log.store.seal("cluster", rig.now)
@@ -423,7 +423,7 @@ def test_a_request_with_one_bad_event_or_without_the_scope_stores_nothing() -> N
 
 def test_a_program_gets_every_order_once_by_its_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.api.routes.events.PAGE", 2)
-    monkeypatch.setattr("quorum.streams.ops.following.RECENT_ORDERS", 3)
+    monkeypatch.setattr("quorum.streams.ops.live_timelines.RECENT_ORDERS", 3)
     with served() as (rig, server), ThreadPoolExecutor(1) as pool:
         client = server.client()
 

@@ -16,7 +16,7 @@ from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
-from quorum.streams.executor.executing import _problem_of
+from quorum.streams.executor.live_executor import _problem_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.executor.world import Clock, World, market_of

@@ -18,8 +18,8 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import CancelRequested, OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
 from quorum.streams.desk.bookhost import BookHost, unanswered
-from quorum.streams.executor.copies import ADVICE, Copier
 from quorum.streams.executor.driver import compare
+from quorum.streams.executor.request_copies import ADVICE, Copier
 from quorum.streams.executor.topics import history_of
 from tests.agents.builders import BTC, ETH
 from tests.executor.test_duties import Case, every_kind

@@ -17,7 +17,7 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejec
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import Placement
-from quorum.streams.executor.executing import _problem_of
+from quorum.streams.executor.live_executor import _problem_of
 from quorum.testkit.venue.account import Order
 from tests.agents.builders import BTC
 from tests.executor.invariants import check_agreement, check_ownership

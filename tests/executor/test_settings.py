@@ -7,7 +7,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorum.schemas.book.book import Book
-from quorum.streams.executor import executing
+from quorum.streams.executor import live_executor
 from tests.agents.builders import BTC, make_book
 from tests.executor.test_duties import Case
 from tests.streams.accounts import with_account
@@ -26,9 +26,11 @@ def test_a_calendar_counts_only_if_both_agree_and_the_lower_limit_holds(
 ) -> None:
     file, driver = book_of("08:00-16:00", 100), Case("margin").long().driver
     assert driver
-    monkeypatch.setattr(executing, "Registry", lambda _: Mock(books=[book_of(session, limit)], started_at=lambda _: 0))
-    monkeypatch.setattr(executing, "READY", Mock())
-    monkeypatch.setattr(executing.Executing, "__abstractmethods__", frozenset())
-    part = executing.Executing(Mock(), file, next(iter(file.accounts)), Mock(), Mock(), Mock())  # type: ignore[abstract]
+    monkeypatch.setattr(
+        live_executor, "Registry", lambda _: Mock(books=[book_of(session, limit)], started_at=lambda _: 0)
+    )
+    monkeypatch.setattr(live_executor, "READY", Mock())
+    monkeypatch.setattr(live_executor.Executing, "__abstractmethods__", frozenset())
+    part = live_executor.Executing(Mock(), file, next(iter(file.accounts)), Mock(), Mock(), Mock())  # type: ignore[abstract]
     part._follow_settings(driver)
     assert (driver.state.instruments[BTC].calendar is not None, driver.state.account.max_daily_loss) == expected

@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.core import unsafe_to_leave
-from quorum.reports.resting import Placed, resting, track
+from quorum.reports.resting_orders import Placed, resting, track
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
-from quorum.streams.executor.executing import wind_down
+from quorum.streams.executor.live_executor import wind_down
 from quorum.testkit.venue.faults import Fault
 from tests.agents.builders import BTC
 from tests.connectors.venues.rigs import RIGS

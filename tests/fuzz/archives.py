@@ -22,8 +22,8 @@ import pyarrow.parquet as pq
 
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
+from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.schemas.errors import QuorumError
-from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES
 from tests.fuzz.damage import damaged, search

@@ -101,7 +101,9 @@ def good() -> dict[Kind, tuple[str, ...]]:
     return {
         "book": (small + "strategy: {mode: advisory}\n", small + MODEL, *(path.read_text("utf-8") for path in books)),
         "feeds": ((ROOT / "examples/feeds.yaml").read_text("utf-8"),),
-        "prompt": tuple(path.read_text("utf-8") for path in sorted((ROOT / "quorum/storage/book/prompts").glob("*.md"))),
+        "prompt": tuple(
+            path.read_text("utf-8") for path in sorted((ROOT / "quorum/storage/book/prompts").glob("*.md"))
+        ),
     }
 
 

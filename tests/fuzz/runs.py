@@ -19,8 +19,8 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.dataset import read_examples
+from quorum.reports.explain.event_search import RunFinder
 from quorum.reports.explain.evidence import explain
-from quorum.reports.explain.finding import RunFinder
 from quorum.reports.explain.verdict import order_or_verdict, why_verdict
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.base import NS_PER_S

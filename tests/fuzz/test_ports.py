@@ -26,7 +26,7 @@ def test_ports_survive_any_bytes_and_publish_only_signed_news(
 ) -> None:
     monkeypatch.setenv("QUORUM_WEBHOOK_SECRET", SECRET)
     for name in ("CUT_S", "REQUEST_S"):  # the server's own timeouts would hide a hang
-        monkeypatch.setattr(f"quorum.connectors.serving.{name}", 2 * PATIENCE_S)
+        monkeypatch.setattr(f"quorum.connectors.bounded_http_server.{name}", 2 * PATIENCE_S)
     with socket.socket() as free:
         free.bind((HOST, 0))
         health_port = free.getsockname()[1]

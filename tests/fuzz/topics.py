@@ -25,7 +25,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPICS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from tests.agents.builders import BTC, ETH, T0, make_book, make_input
 from tests.schemas.samples import full, sparse
 

@@ -14,9 +14,9 @@ from quorum.schemas.codec import decode
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
-from quorum.streams.processing.feeding import FeedHost
+from quorum.streams.processing.feed_host import FeedHost
 from tests.patience import PATIENCE_S
 
 

@@ -13,9 +13,9 @@ from random import Random
 
 from confluent_kafka import Producer
 
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.chain_elements import Manifest, read_link
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import chain_folder
-from quorum.archive.lake.links import Manifest, read_link
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store

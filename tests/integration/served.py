@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from quorum.schemas.book.book import Book
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.api.serving import Server, serving
 from tests.integration.test_status import BOOK, deciding, sequencing, wait_for_leaders

@@ -19,6 +19,7 @@ import msgspec
 import yaml
 from confluent_kafka import Producer
 
+from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
@@ -26,12 +27,11 @@ from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import FILL_TOPICS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
-from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.patience import PATIENCE_S, is_reached
 

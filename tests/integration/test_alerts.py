@@ -17,9 +17,9 @@ import yaml
 from msgspec.structs import replace
 
 from deploy.kafka.broker import free_port
+from quorum.archive.lake.chain_elements import Manifest
 from quorum.connectors.alerts.message import REPEAT
 from quorum.connectors.alerts.routes import load_routes
-from quorum.archive.lake.links import Manifest
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import StoreError
@@ -27,15 +27,15 @@ from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.storage.book.files import load_book
-from quorum.streams.alerts.links import Links
+from quorum.streams.alerts.confirmation_links import Links
 from quorum.streams.alerts.outbox import notice_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake import archiver, segments
-from quorum.streams.models.accounts import alert_of
-from quorum.streams.ops.operators import public_key
+from quorum.streams.models.budgets import alert_of
+from quorum.streams.ops.command_signing import public_key
 from tests.cli.commands import quorum
 from tests.connectors.receivers import HttpReceiver, running
 from tests.integration.lakes import TextPublisher, archiving

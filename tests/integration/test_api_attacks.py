@@ -34,7 +34,7 @@ from quorum.api.security.guard import PROOF
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.agents.builders import BTC
 from tests.api.conftest import run  # noqa: F401 - a fixture
 from tests.api.serving import Server

@@ -11,10 +11,10 @@ import httpx2
 import pytest
 from msgspec.structs import replace
 
-from quorum.api import commanding
+from quorum.api import idempotent_commands
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled, RulesChanged
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.ops.operators import public_key
+from quorum.streams.ops.command_signing import public_key
 from tests.api.serving import serving
 from tests.integration.served import serving_live
 from tests.integration.test_control import entries
@@ -62,9 +62,9 @@ def test_retries_are_journaled_once_even_in_parallel_and_after_a_restart(kafka: 
 
 def test_a_busy_server_still_sends_a_kill(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     with serving_live(kafka) as server:
-        server.app.state.commander._waiting[False] = commanding.MAX_WAITING
+        server.app.state.commander._waiting[False] = idempotent_commands.MAX_WAITING
         assert send(server.person(), "pause")["code"] != 429, "proposals have slots of their own"
-        monkeypatch.setattr(commanding, "MAX_WAITING", 0)
+        monkeypatch.setattr(idempotent_commands, "MAX_WAITING", 0)
         assert [send(server.person(), name)["code"] for name in ("resume", "kill")] == [429, 202]
         wait_for(lambda: bool(entries(kafka, KillSwitchPulled)))
 

@@ -44,9 +44,9 @@ from quorum.schemas.topics import DEAD_LETTERS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.streams.journal.intake import TIMELESS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
-from quorum.streams.records import MAX_PAYLOAD_BYTES
+from quorum.streams.raw_records import MAX_PAYLOAD_BYTES
 from tests.integration.session import Session, write_live_book
 from tests.patience import PATIENCE_S
 

@@ -14,7 +14,7 @@ from quorum.api.security.credentials import READ_ONLY
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events import control
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.agents.builders import make_book
 from tests.agents.scenarios.test_lessons import LEARN

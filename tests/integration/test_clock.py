@@ -23,7 +23,7 @@ from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.reading import newest_progress, read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import unpack
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.agents.builders import BTC
 from tests.integration.commits import wait_for_commits
 from tests.integration.test_executor import recreate_topic

@@ -18,7 +18,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.processing.feeding import FeedHost
+from quorum.streams.processing.feed_host import FeedHost
 from tests.cli.commands import quorum
 from tests.connectors.feeds.servers import Binance, Item
 from tests.integration.feeding import fed

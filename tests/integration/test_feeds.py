@@ -14,8 +14,8 @@ from benchmarks.realdata import REAL_DATA
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
-from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.processing.feeding import newest_events
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.processing.feed_host import newest_events
 from tests.conftest import MISSING_DATA
 from tests.connectors.feeds.servers import Binance, Item, binance_ticks
 from tests.integration.feeding import fed, published, wait_for_published

@@ -13,8 +13,8 @@ from quorum.schemas.topics import CONTROL, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPIC
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
-from quorum.streams.ops import watching
-from quorum.streams.ops.watching import KafkaFollower
+from quorum.streams.ops import topic_watcher
+from quorum.streams.ops.topic_watcher import KafkaFollower
 from tests.integration.test_status import wait_for_leaders
 from tests.patience import PATIENCE_S
 from tests.reports.timeline.test_state import filled
@@ -55,7 +55,7 @@ def test_a_window_has_the_positions_orders_and_halts_from_before_it(
     publish(kafka, run)
     busy = [entry.seq for entry in run.journal if expected.state_at(entry.seq).orders]
     for start in (0, busy[len(busy) // 2], busy[-1]):
-        monkeypatch.setattr(watching, "MAX_OFFSETS", len(run.journal) - start)
+        monkeypatch.setattr(topic_watcher, "MAX_OFFSETS", len(run.journal) - start)
         with closing(KafkaFollower(kafka, YEAR_S)) as follower:
             follower.catch_up()
         [timeline] = follower.timelines.values()

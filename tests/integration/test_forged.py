@@ -24,8 +24,8 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka import reading
 from quorum.streams.kafka.reading import newest_position, read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.ops.operators import public_key
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.ops.command_signing import public_key
 from quorum.streams.paper.executor import PaperExecutor
 from tests.agents.builders import make_book
 from tests.integration import test_desk, test_executor

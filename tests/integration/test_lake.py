@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from msgspec import structs
 
 from quorum.archive.lake import records as lake_records
-from quorum.archive.lake.kafkarecord import KafkaRecord, unpacked
+from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS

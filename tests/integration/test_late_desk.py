@@ -14,7 +14,7 @@ from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFi
 from quorum.schemas.topics import ORDERS, PAPER_FILLS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 

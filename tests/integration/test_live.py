@@ -19,7 +19,7 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.connectors.models.own import BUY
 from tests.integration.feeding import published

@@ -20,7 +20,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.cli.commands import quorum
 from tests.integration.session import Session

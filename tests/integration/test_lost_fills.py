@@ -25,7 +25,7 @@ from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.alerts.events import kind_of
-from quorum.streams.executor.checks import reconciliation
+from quorum.streams.executor.account_checks import reconciliation
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import Journal
@@ -42,7 +42,7 @@ from quorum.streams.kafka.reading import (
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack, places_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.fills import Completed, complete_fills
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine

@@ -23,7 +23,7 @@ from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
 from quorum.streams.ops.status import reason_of
 from quorum.streams.paper.executor import PaperExecutor

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.replay.audit.live import _spans
-from quorum.replay.software import Software
+from quorum.replay.code_version import Software
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.topics import BOOKS, SNAPSHOTS
 from quorum.storage.rundir import RunDir

@@ -16,7 +16,7 @@ from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session
 from tests.strategies.models import BTC, write_model

@@ -17,7 +17,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ReplacedError
@@ -31,11 +31,11 @@ from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PAPER_FILLS, TOPIC_OF
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.reading import newest_position, read_events
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from quorum.testkit.venue.server import serve
 from tests.agents.builders import BTC, ETH, make_book
@@ -57,7 +57,8 @@ BOOK = make_book(
 NO_BACKLOG = "from quorum.streams.journal import entries; entries.BEHIND_NS *= 1000"
 DIE = """
 import signal
-from quorum.streams import live, moving
+from quorum.streams import live
+from quorum.streams import move_to_kafka
 from quorum.streams.embedded import store
 live.ROLES, store.PAGE = (), 50
 def die_after(name, calls=1, when=lambda *_: True):

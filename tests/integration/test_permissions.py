@@ -33,9 +33,9 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Role
 from quorum.schemas.wire import key_of
+from quorum.streams.kafka.access_errors import missing_rights
 from quorum.streams.kafka.acl import Differences, change, compare, rule_of, users_of
 from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.denials import missing_rights
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import (
     GROUP,
@@ -51,9 +51,9 @@ from quorum.streams.kafka.permissions import (
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
-from quorum.streams.ops.bookview import BookView
+from quorum.streams.ops.book_view import BookView
 from quorum.testkit.venue.server import serve
 from tests.cli.commands import CommandResult, quorum
 from tests.connectors.receivers import HttpReceiver, running

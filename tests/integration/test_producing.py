@@ -19,7 +19,7 @@ from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.streams.kafka.wire import unpack
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.integration.commits import wait_for_commits
 from tests.integration.session import ROOT, write_live_book
 from tests.patience import is_reached

@@ -45,12 +45,12 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, archived_events
 from tests.patience import PATIENCE_S

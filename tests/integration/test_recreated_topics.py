@@ -24,7 +24,7 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog, KafkaTail
+from quorum.streams.kafka_log import KafkaLog, KafkaTail
 from tests.integration.test_executor import recreate_topic
 from tests.integration.test_lost_fills import alerts
 from tests.integration.test_sequencer import ALPHA, entries, is_ticking, send, sequencing

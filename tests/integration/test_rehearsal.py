@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from quorum.archive.reader.archive import open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.rehearsal.run import rehearse

@@ -33,7 +33,7 @@ from quorum.streams.kafka.reading import Reader, read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import PARTITIONS_OF, unpack
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from quorum.streams.paper.executor import PaperExecutor
 from tests.agents.builders import BTC, TRADING_RULES

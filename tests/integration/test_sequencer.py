@@ -26,7 +26,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import unpack
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
 from tests.agents.builders import make_book
 from tests.integration.commits import wait_for_commits

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Halt, Kill
-from quorum.cli.cluster import NOT_YET
+from quorum.cli.live_connection import NOT_YET
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book

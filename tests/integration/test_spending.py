@@ -36,9 +36,9 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.alerts.events import kind_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.models.calls import CallLog
+from quorum.streams.models.call_logs import CallLog
 from quorum.streams.models.gateway import GROUP, Gateway
-from quorum.streams.models.limits import FAILURES_IN_A_ROW
+from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW
 from quorum.streams.monitoring.health import Health
 from tests.agents.answers import as_logged
 from tests.connectors.models.asking import PRICES

@@ -19,7 +19,7 @@ from deploy.kafka.broker import free_port, is_free, what_is_missing
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import PAPER_FILLS
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.cli.commands import EXAMPLES, quorum
 from tests.integration.session import ROOT, Session
 from tests.patience import PATIENCE_S, wait_for

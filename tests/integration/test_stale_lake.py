@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError, KafkaError, StoreError
 from quorum.schemas.events.control import BookRetirementRequested
@@ -27,13 +27,13 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.backlog import backlogs
 from quorum.streams.lake.restore import restore
 from quorum.streams.lake.segments import check_history
 from quorum.streams.lake.writer import Writer
 from quorum.streams.ops.changes import Start, change_request
-from quorum.streams.ops.operators import public_key, signed
+from quorum.streams.ops.command_signing import public_key, signed
 from tests.cli.commands import quorum, refusal
 from tests.integration.commits import wait_for_commits
 from tests.integration.lakes import TextPublisher, archiving, in_lake, on_kafka

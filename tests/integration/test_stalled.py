@@ -8,7 +8,7 @@ import pytest
 
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 

@@ -32,7 +32,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
 from quorum.streams.ops.overview import NEWEST
 from tests.agents.builders import make_book

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.trust import trust_folder
 from quorum.replay.audit.run import audit
 from quorum.replay.run import Run
@@ -17,11 +18,10 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import present_state
 from quorum.streams.ops.commands import FOLLOWED, positions_of
 from quorum.streams.ops.export import export

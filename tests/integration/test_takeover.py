@@ -13,10 +13,10 @@ from urllib.request import urlopen
 import pytest
 
 from deploy.kafka.broker import free_port
-from quorum.runtime.crashes import CRASHED
 from quorum.replay.audit.run import audit
+from quorum.runtime.crashes import CRASHED
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 from tests.patience import PATIENCE_S

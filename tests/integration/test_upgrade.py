@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.replay.software import this_software
+from quorum.replay.code_version import this_software
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed

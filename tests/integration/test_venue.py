@@ -27,7 +27,7 @@ from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRej
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
-from quorum.streams.executor import executing, topics
+from quorum.streams.executor import live_executor, topics
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
@@ -246,7 +246,7 @@ def _running(run: Callable[[threading.Event], None]) -> Iterator[threading.Event
 def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
     kafka: Kafka, venue: DirectVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(executing, "REPORT_S", 0.5)
+    monkeypatch.setattr(live_executor, "REPORT_S", 0.5)
     as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
     with _running(

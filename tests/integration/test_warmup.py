@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.archive.folders import write
+from quorum.archive.layout import write
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.topics import PROGRESS
 from quorum.streams.kafka.reading import read_back

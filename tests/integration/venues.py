@@ -13,7 +13,7 @@ from typing import Any
 
 import yaml
 
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.events.control import TradeRequested

@@ -9,11 +9,11 @@ from typing import Any
 import pyarrow as pa
 
 from quorum.agents.common.frame import Frame
-from quorum.archive.folders import SCHEMAS, write
+from quorum.archive.layout import SCHEMAS, write
+from quorum.archive.reader.archive import Archive
+from quorum.archive.reader.files import READ_ROWS
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, Instrument, TextSettings
-from quorum.archive.reader.files import READ_ROWS
-from quorum.archive.reader.sources import Archive
 
 DAY = 1_500_000_000_000_000_000 // (1440 * NS_PER_MIN) * (1440 * NS_PER_MIN)
 """2017-07-14, midnight UTC."""

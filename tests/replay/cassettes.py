@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from benchmarks.stubmodel import StubModel
-from quorum.replay.cassette.find import Span, record_span
+from quorum.replay.cassette.find_questions import Span, record_span
 from quorum.replay.cassette.gateway import Asked
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.run import Run

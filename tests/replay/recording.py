@@ -18,7 +18,7 @@ from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.storage.log import FileLog

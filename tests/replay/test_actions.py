@@ -22,11 +22,11 @@ from quorum.research.experiments.sweep import SharedData
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.storage.warm_up_bars import histories
 from quorum.storage.book.files import load_book
-from quorum.storage.history import History
 from quorum.storage.rundir import RunDir
-from quorum.storage.span import parse_time
+from quorum.storage.time_span import parse_time
+from quorum.storage.warm_up_bars import histories
+from quorum.storage.warm_up_events import History
 from quorum.strategies.compile import Compiled
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book

@@ -27,7 +27,7 @@ from openai.types.chat import ChatCompletion, completion_create_params
 from pydantic import TypeAdapter
 
 from quorum.replay.cassette import batches
-from quorum.replay.cassette.ask import Recording
+from quorum.replay.cassette.ask_models import Recording
 from quorum.replay.cassette.gateway import Asked
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError

@@ -15,7 +15,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.agents.common.frame import Frame
-from quorum.archive.folders import write
+from quorum.archive.layout import write
+from quorum.archive.reader import prefetching
+from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.files import EVERYTHING
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import find_files
+from quorum.archive.reader.prefetching import prefetch
 from quorum.connectors.store import s3
 from quorum.connectors.store.cache import Mirror
 from quorum.connectors.store.opening import open_store
@@ -26,12 +32,6 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError, StoreError
-from quorum.archive.reader import ahead
-from quorum.archive.reader.ahead import prefetch
-from quorum.archive.reader.files import EVERYTHING
-from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.locate import find_files
-from quorum.archive.reader.sources import open_archive
 from tests.connectors.lake.lakes import small_lake
 from tests.faultproxy import Fault, FaultProxy
 from tests.patience import wait_for
@@ -162,8 +162,8 @@ def test_fetches_only_the_needed_row_groups_and_columns_of_a_large_file(
     monkeypatch.setattr("quorum.connectors.store.cache.SMALL_BYTES", 1000)
     monkeypatch.setattr("quorum.connectors.store.ranges.GAP_BYTES", 100)
     monkeypatch.setattr("quorum.archive.reader.files.WHOLE_BYTES", 10_000)
-    monkeypatch.setattr("quorum.archive.reader.reading.WHOLE_BYTES", 10_000)
-    monkeypatch.setattr("quorum.archive.reader.sources.WHOLE_BYTES", 10_000)
+    monkeypatch.setattr("quorum.archive.reader.row_reader.WHOLE_BYTES", 10_000)
+    monkeypatch.setattr("quorum.archive.reader.archive.WHOLE_BYTES", 10_000)
     chance = random.Random(3)
     rows = [(BTC, n, at, at, chance.random() + 1, chance.random() + 1, 1) for n in range(40_000) if (at := DAY + n)]
     path = tmp_path / "archive" / "ticks" / "year=2017" / "month=07" / "trades-1.parquet"
@@ -228,7 +228,7 @@ def test_opening_an_archive_lists_each_folder_once(folder: Path, s3_lake: str, p
 def test_prefetches_the_next_files_while_one_is_read(
     folder: Path, s3_lake: str, proxy: FaultProxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(ahead, "AHEAD_FILES", 8)
+    monkeypatch.setattr(prefetching, "AHEAD_FILES", 8)
     files = find_files(upload(folder, s3_lake), *ALWAYS)
     reading = prefetch(files, EVERYTHING)
     assert next(reading) is files[0]

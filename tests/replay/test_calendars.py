@@ -13,13 +13,13 @@ from quorum.agents.common.calendar import SessionClock, calendar_of
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.records import BARS, CLOSE
 from quorum.agents.desk import Desk
+from quorum.archive.reader import archive
 from quorum.connectors.files import calendars
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
-from quorum.archive.reader import sources
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
@@ -213,9 +213,9 @@ def test_bars_of_several_exchanges_come_in_the_order_of_their_closes(
     rows = "".join(f"{at},{name},1,1,1,1,1\n" for at in JANUARY for name in ("ACME", "ELSE"))
     import_text(tmp_path, "{symbol}/USD@x", f"date,symbol,open,high,low,close,volume\n{rows}")
     listed = [{"id": STOCK, "calendar": "XNYS"}, {"id": OTHER, "calendar": "XTKS"}]
-    monkeypatch.setattr(sources, "READ_ROWS", read_rows)
+    monkeypatch.setattr(archive, "READ_ROWS", read_rows)
     book = load_book(book_on(tmp_path, "", instruments=listed))
-    frames = sources.open_archive(tmp_path / "archive", book, ns("01-11 00:00"), ns("01-13 00:00")).frames()
+    frames = archive.open_archive(tmp_path / "archive", book, ns("01-11 00:00"), ns("01-13 00:00")).frames()
     times = Frame.joined(frames, (STOCK, OTHER)).observed_at.tolist()
     assert list(map(written, times)) == ["01-11 06:00", "01-11 21:00", "01-12 06:00", "01-12 21:00"]
 
@@ -287,7 +287,7 @@ def test_spy_has_a_bar_for_every_session_and_trades_as_in_lean(
     assert quorum("import", file, "--instrument", STOCK, "--into", tmp_path / "archive").code == 0
     path = book_on(tmp_path, "XNYS", risk={"order_pct": 99.75}, venue={"taker_bps": 0.35})
     book = load_book(path)
-    times = Frame.joined(sources.open_archive(tmp_path / "archive", book).frames(), (STOCK,)).occurred_at
+    times = Frame.joined(archive.open_archive(tmp_path / "archive", book).frames(), (STOCK,)).occurred_at
     closes = calendar_of(book.calendars["XNYS"]).day_closes
     assert times.tolist() == closes[(times[0] <= closes) & (closes <= times[-1])].tolist()
     summary = summary_of(path, "--from", "2013-10-08", "--to", "2013-10-18")

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import QUOTE, TRADE, Frame
 from quorum.api.mcp.hosting import Login
-from quorum.archive.columns import bad_depth
-from quorum.archive.folders import DEPTH
+from quorum.archive.column_checks import bad_depth
+from quorum.archive.layout import DEPTH
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event

@@ -19,8 +19,8 @@ from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.difference.whatif import replay_changed
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.research.experiments.sweep import book_with
 from quorum.reports.pages.compare import Finished
+from quorum.research.experiments.sweep import book_with
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import load_book, read_settings

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.replay.exchange.listing import CLOSED, NOTHING_TO_CLOSE
+from quorum.replay.exchange.instrument_orders import CLOSED, NOTHING_TO_CLOSE
 from quorum.schemas.events.execution import AT_LIMIT, OPPOSED, OrderFilled, OrderRequested
 from tests.replay.venue import (
     FLAT,

@@ -9,7 +9,7 @@ from random import Random
 
 import pytest
 
-from quorum.replay.exchange.listing import Listing
+from quorum.replay.exchange.instrument_orders import Listing
 from quorum.schemas.events.execution import OrderFilled, Side
 from tests.replay.venue import (
     FLAT,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.replay.exchange.listing import WOULD_TAKE
+from quorum.replay.exchange.instrument_orders import WOULD_TAKE
 from tests.replay.venue import FLAT, SECOND, Command, Scene, bar, check_scene, order, quote, scenes, trade
 
 POSTED: list[tuple[float, Command]] = [(0, replace(order("a", "buy", limit="100"), post_only=True))]

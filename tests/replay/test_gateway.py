@@ -15,11 +15,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive import folders as archive
+from quorum.archive import layout as archive
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument, ModelSettings
 from quorum.schemas.checks import check

@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from quorum.agents.common import records as f
 from quorum.agents.desk import Desk
+from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.warm_up_bars import histories
-from quorum.archive.reader.sources import open_archive
 from tests.replay.archives import BTC, DAY, ETH, archive, bar, trade
 
 BOOK = Book(

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from benchmarks.stubmodel import stub_model
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.money import ZERO
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -27,7 +28,6 @@ from quorum.schemas.codec import decode, encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL
 from tests.replay.archives import BTC, DAY, archive, bar, trade, tweet

@@ -13,13 +13,13 @@ from benchmarks.stubmodel import StubModel, stub_model
 from quorum.cli.backtest import why_not
 from quorum.connectors.models.prompts import render
 from quorum.replay.audit.run import audit
-from quorum.replay.cassette import ask
+from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
 from quorum.replay.cassette.gateway import failed
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import ask_models, sweep
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.text import order_lines, why_not_lines
-from quorum.reports.measures.outcome import Setting
+from quorum.reports.measures.sweep_outcomes import Setting
+from quorum.research.experiments.sweep import ask_models, sweep
 from quorum.schemas.book.book import AnalystSettings, StrategySettings
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import QuorumError
@@ -67,7 +67,7 @@ def test_cutting_off_the_future_changes_nothing_that_was_recalled(tmp_path: Path
 @pytest.mark.slow
 def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel, tmp_path: Path) -> None:
     rules, stopping = book(stub, strategy=RULE, rag=SHOWN), threading.Event()
-    with pytest.raises(ask.InterruptedRecordingError):
+    with pytest.raises(InterruptedRecordingError):
         record(rules, tmp_path, stopping, lambda _: stopping.set() if stub.calls == 9 else None)
     assert stub.calls == 9
     assert replay(rules, tmp_path, "first").log_sha256 == replay(rules, tmp_path, "second").log_sha256
@@ -106,6 +106,6 @@ def test_all_settings_of_a_sweep_share_one_budget(stub: StubModel, tmp_path: Pat
 @pytest.mark.slow
 def test_a_recording_gives_up_on_an_unreachable_model(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bars(tmp_path / "archive", 600)
-    monkeypatch.setattr(ask.Recording, "ask_model", lambda _, request: failed(request, "unavailable", 0))
+    monkeypatch.setattr(Recording, "ask_model", lambda _, request: failed(request, "unavailable", 0))
     with pytest.raises(QuorumError, match="20 times in a row"):
         record(book(None, rag=SHOWN), tmp_path)

@@ -12,9 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.common.frame import TRADE
-from quorum.schemas.errors import ArchiveError
 from quorum.archive.reader.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
 from quorum.archive.reader.rows import Rows, series_code
+from quorum.schemas.errors import ArchiveError
 from tests.replay.archives import BTC, ETH
 
 Tick = tuple[int, int, int]

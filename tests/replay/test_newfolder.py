@@ -13,8 +13,8 @@ import pytest
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.atomic_folder import WRITING, NewFolder
 from quorum.storage.book.files import load_book
-from quorum.storage.newfolder import WRITING, NewFolder
 from tests.cli.commands import SESSION
 
 NAMES = ("log", "figures", "page")

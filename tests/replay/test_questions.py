@@ -12,16 +12,16 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.runtime import jit
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.desk import Desk
 from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.shared import SharedAnswers
+from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings, Sources
 from quorum.research.experiments.sweep import book_with, settings_of, sweep
+from quorum.runtime import jit
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -253,7 +253,7 @@ def test_a_sweep_reuses_the_verdicts_of_its_first_run(asked: list[str], tmp_path
 def test_a_sweep_forgets_the_oldest_answers_beyond_its_limit(
     most: int, is_kept: bool, asked: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorum.replay.cassette.shared.MAX_KEPT_VERDICTS", most)
+    monkeypatch.setattr("quorum.replay.cassette.sweep_verdicts.MAX_KEPT_VERDICTS", most)
     shared, has_asked = SharedAnswers(None, None), []
     books = [
         book_with(msgspec.json.decode(encode(asking())), each) for each in settings_of({"features.ema_fast": [4, 5, 6]})

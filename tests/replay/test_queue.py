@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.connectors.voters import Opinion, computed
-from quorum.replay.cassette.ask import ModelQueue
+from quorum.replay.cassette.ask_models import ModelQueue
 from quorum.replay.cassette.gateway import answered, failed
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, verdicts_of
 from quorum.schemas.base import NS_PER_S

@@ -7,11 +7,11 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.fields import MAX_INSTRUMENTS
 from quorum.archive.reader.files import EVERYTHING
 from quorum.archive.reader.locate import find_files
-from quorum.archive.reader.reading import RowReader
+from quorum.archive.reader.row_reader import RowReader
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.fields import MAX_INSTRUMENTS
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, table, trade
 
 FIRST = [trade(BTC, number, DAY + number // 2) for number in range(4)]

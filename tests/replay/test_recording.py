@@ -13,14 +13,14 @@ from msgspec.structs import replace
 
 from benchmarks.stubmodel import StubModel, stub_model
 from quorum.replay.audit.run import audit
-from quorum.replay.cassette.ask import InterruptedRecordingError
-from quorum.replay.cassette.find import Span, estimate
+from quorum.replay.cassette.ask_models import InterruptedRecordingError
+from quorum.replay.cassette.find_questions import Span, estimate
 from quorum.replay.cassette.gateway import NotRecordedError
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import SharedData, ask_models, book_with, settings_of
-from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.pages.results import Summary
+from quorum.research.experiments.sweep import SharedData, ask_models, book_with, settings_of
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book, Instrument
@@ -15,9 +16,8 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
-from quorum.archive.reader.sources import open_archive
 from quorum.streams.journal.intake import Intake
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from tests.connectors.lake.lakes import START_NS, fill, kafka_record
 from tests.replay.archives import sequence
 

@@ -10,12 +10,12 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.folders import write
+from quorum.archive.layout import write
+from quorum.archive.reader import files as files_module
+from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.row_groups import RowFilter, groups, zones
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
-from quorum.archive.reader import files as files_module
-from quorum.archive.reader.rowgroups import RowFilter, groups, zones
-from quorum.archive.reader.sources import open_archive
 from tests.replay.archives import BTC, DAY, ETH, Row, bar, book, sequence, table, trade
 
 GROUP_ROWS = 10

@@ -16,19 +16,19 @@ import pytest
 
 from quorum.agents.desk import Desk
 from quorum.agents.portfolio import Portfolio
-from quorum.archive.folders import write
+from quorum.archive.layout import write
+from quorum.archive.reader.archive import Archive, open_archive
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings, Sources
-from quorum.research.experiments.sweep import SharedData
 from quorum.reports.pages.results import Summary, Unlogged
+from quorum.research.experiments.sweep import SharedData
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError, QuorumError, StoppedError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
-from quorum.archive.reader.sources import Archive, open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.log import FileLog, LogMode
 from quorum.storage.rundir import RunDir

@@ -10,10 +10,10 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.research.experiments import sweep_shortcut
 from quorum.replay.settings import Sources
+from quorum.replay.synthetic.random_bars import Bars, bars_table
+from quorum.research.experiments import sweep_shortcut
 from quorum.research.experiments.sweep import SharedData, book_with, settings_of, sweep
-from quorum.replay.synthetic.walk import Bars, bars_table
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError

@@ -14,10 +14,10 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
-from quorum.archive.folders import SCHEMAS, write
+from quorum.archive.layout import SCHEMAS, write
+from quorum.archive.reader.archive import Archive, open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
-from quorum.archive.reader.sources import Archive, open_archive
 from tests.replay.archives import (
     BTC,
     DAY,
@@ -99,8 +99,8 @@ def test_read_size_does_not_change_the_rows(read_rows: int, tmp_path: Path, monk
     )
     all_rows = sequence(open_archive(tmp_path, book()))
     assert len(all_rows) == 4000
-    monkeypatch.setattr("quorum.archive.reader.sources.BUFFERED_ROWS", read_rows)
-    monkeypatch.setattr("quorum.archive.reader.sources.GROUP_BYTES", 1)
+    monkeypatch.setattr("quorum.archive.reader.archive.BUFFERED_ROWS", read_rows)
+    monkeypatch.setattr("quorum.archive.reader.archive.GROUP_BYTES", 1)
     assert sequence(open_archive(tmp_path, book())) == all_rows
 
 
@@ -152,7 +152,7 @@ def test_reads_only_rows_and_files_within_the_time_bounds(tmp_path: Path) -> Non
 
 
 def test_reads_later_files_only_when_needed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.archive.reader.sources.GROUP_BYTES", 1)
+    monkeypatch.setattr("quorum.archive.reader.archive.GROUP_BYTES", 1)
     archive(tmp_path, trades=[trade(BTC, hour, DAY + hour * NS_PER_HOUR) for hour in range(12)])
     *_, last = sorted(tmp_path.glob("ticks/**/*.parquet"))
     last.write_bytes(b"not parquet")

@@ -5,13 +5,13 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.folders import write
+from quorum.archive.layout import write
+from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.archive.reader.sources import open_archive
 from tests.replay.archives import BTC, DAY, archive, bar, book, news, table, tweet
 
 

@@ -12,10 +12,10 @@ import yaml
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings as RunSettings
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import book_with, settings_of, sweep
-from quorum.reports.measures.outcome import Outcome, SettingsWatch, ranked, without_effect
-from quorum.reports.measures.watch import Stop
+from quorum.reports.measures.sweep_outcomes import Outcome, SettingsWatch, ranked, without_effect
+from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.results import Summary
+from quorum.research.experiments.sweep import book_with, settings_of, sweep
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.decisions import TradeProposed
 from tests.replay.fake_run import book_of

@@ -12,14 +12,14 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.agents.text.lexicon import MOVE_CLAIMS, words
-from quorum.archive.columns import faults
-from quorum.archive.folders import SCHEMAS
+from quorum.archive.column_checks import faults
+from quorum.archive.layout import SCHEMAS
 from quorum.connectors.voters.lexicons import textblob_score, vader_score
 from quorum.replay.synthetic import Scenario, walk, write_archive, write_bars
 from quorum.replay.synthetic.market import CRASH_AT_MIN, CRASH_MIN, REBOUND_MIN, daily_bars
-from quorum.replay.synthetic.press import ATTACK_POSTS, stories_of
+from quorum.replay.synthetic.news_schedule import ATTACK_POSTS, stories_of
+from quorum.replay.synthetic.random_bars import BLOCK_BARS
 from quorum.replay.synthetic.scenario import MINUTES, day_start_ns
-from quorum.replay.synthetic.walk import BLOCK_BARS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"

@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.frame import Frame
+from quorum.archive.reader.archive import open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
-from quorum.storage.history import bar_tables
+from quorum.storage.warm_up_events import bar_tables
 from tests.agents.builders import T0, at, bar
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, summary_of, write_book

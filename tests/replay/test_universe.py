@@ -16,6 +16,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.graph import Graph
+from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
@@ -24,7 +25,6 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.book.files import build_book, load_book, trust_books
 from quorum.strategies.compile import Compiled
 from quorum.strategies.load import load

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 import quorum as api
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.research.experiments.sweep import book_with
-from quorum.reports.cents import in_cents
+from quorum.reports.cent_rounding import in_cents
 from quorum.reports.pages.attribution import attribute
 from quorum.reports.pages.results import read_results
+from quorum.research.experiments.sweep import book_with
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.execution import OrderRequested
 from quorum.storage.book.files import read_settings

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from quorum.archive.reader.archive import open_archive
 from quorum.reports.measures.caveats import cautions
 from quorum.schemas.book.parse import parse_book
-from quorum.archive.reader.sources import open_archive
 from tests.replay.archives import BTC, archive, bar, tweet
 
 VOTERS = {name: {"kind": name} for name in ("vader", "textblob", "trend")}

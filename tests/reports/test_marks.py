@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.state.portfolio import Accounts
 from quorum.reports.handlers import handlers_of
-from quorum.reports.measures.marks import Marking, Priced, marked_equity
+from quorum.reports.measures.equity_marks import Marking, Priced, marked_equity
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from tests.agents.builders import make_book

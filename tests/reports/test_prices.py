@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.common.records import PRICE
 from quorum.agents.desk import Desk
-from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.price_samples import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.storage.rundir import RunDir

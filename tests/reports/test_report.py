@@ -18,7 +18,7 @@ from jinja2 import DictLoader, Environment
 
 from quorum.reports.pages.figures import downsample
 from quorum.reports.pages.outputs import finish
-from quorum.reports.pages.page import CompiledTemplates, script_json
+from quorum.reports.pages.run_report import CompiledTemplates, script_json
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import FakeRun, book_of

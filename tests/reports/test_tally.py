@@ -17,7 +17,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.reports.measures import tally, trades
-from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.tables import TEXT, write_rows

@@ -23,7 +23,7 @@ from pyarrow import csv
 
 import quorum
 from quorum.replay.engine import Engine
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.books import changed_settings
 from tests.cli.commands import EXAMPLES, refusal
 from tests.cli.commands import quorum as command

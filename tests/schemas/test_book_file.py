@@ -8,7 +8,7 @@ import pytest
 from jsonschema import Draft7Validator
 
 from quorum.connectors.files.docstrings import setting_docs
-from quorum.connectors.files.strictyaml import parse_yaml, read_yaml
+from quorum.connectors.files.strict_yaml import parse_yaml, read_yaml
 from quorum.schemas.book.jsonschema import book_schema, sections, settings_in
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from benchmarks.hostile import check_seed
 from quorum.agents.desk import Desk
-from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.checks import check
 from quorum.schemas.events.execution import FundingPaid, OrderFilled

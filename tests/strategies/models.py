@@ -8,8 +8,8 @@ from typing import Any
 import yaml
 
 from quorum.agents.common.frame import Frame
+from quorum.archive.reader.archive import open_archive
 from quorum.schemas.book.book import Book
-from quorum.archive.reader.sources import open_archive
 from tests.cli.commands import EXAMPLES
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"

@@ -13,7 +13,7 @@ from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import NOTHING_SHARED, Interpreter, Results, Runtime
 from quorum.agents.series.loading import graph_of
-from quorum.replay import check
+from quorum.replay import rule_check
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
@@ -156,9 +156,9 @@ def test_check_notices_a_planted_fault(fault: Callable[[Floats], None], words: s
             fault(bars)
             return super().__call__(bars, state, shared)
 
-    monkeypatch.setattr(check, "Interpreter", Faulty)
+    monkeypatch.setattr(rule_check, "Interpreter", Faulty)
     code = rule_file("return LONG if bar.close > mean else FLAT", "mean=sma(5)")
     book = book_with(code)
     book = replace(book, strategy=replace(book.strategy, stop_atr=None, target_atr=None))
     with pytest.raises(DivergedError, match=words):
-        list(check.check_rule(book, code, next(Market(5).frames()), []))
+        list(rule_check.check_rule(book, code, next(Market(5).frames()), []))

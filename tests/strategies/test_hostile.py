@@ -11,7 +11,7 @@ from contextlib import suppress
 import pytest
 
 from quorum.agents.series.evaluate import Runtime
-from quorum.replay import check
+from quorum.replay import rule_check
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
 from quorum.strategies.load import load
@@ -150,7 +150,7 @@ FILES = [
 
 def refusal(code: Code) -> str:
     with pytest.raises(QuorumError) as raised:
-        list(check.check_rule(rule_book(code, IDS), code, next(Market(1, 30).frames()), []))
+        list(rule_check.check_rule(rule_book(code, IDS), code, next(Market(1, 30).frames()), []))
     return str(raised.value)
 
 
@@ -180,7 +180,7 @@ def orders_of(code: Code) -> list[bytes]:
 
 @pytest.mark.slow
 def test_check_ends_loops_that_are_each_within_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(check, "MAX_CPU_S", 1.0)
+    monkeypatch.setattr(rule_check, "MAX_CPU_S", 1.0)
     assert "takes too long" in refusal(rule_file("return sum(max(range(99_999)) for i in range(99_999))"))
 
 

@@ -25,8 +25,8 @@ from quorum.schemas.events.control import (
     UnlockRequested,
 )
 from quorum.schemas.events.execution import OrderRequested
-from quorum.storage.warm_up_bars import histories
 from quorum.storage.book.files import load_book, trust_books
+from quorum.storage.warm_up_bars import histories
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import LivePredictor
 from quorum.streams.journal.intake import _check_settings

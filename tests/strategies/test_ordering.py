@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.strategies.ordering import highest, lowest, ordered, sort
+from quorum.strategies.nan_ordering import highest, lowest, ordered, sort
 from tests.cli.markets import dates, import_bars, summary_of, write_book
 
 DAYS = dates("2024-03-01", 8)

@@ -15,6 +15,7 @@ import quorum as api
 from quorum.agents.common.frame import Frame, Published
 from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import Runtime
+from quorum.archive.reader.archive import open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.code import Code
@@ -22,9 +23,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.warm_up_bars import histories
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import build_book, read_settings
+from quorum.storage.warm_up_bars import histories
 from quorum.strategies.library import library
 from quorum.strategies.load import load
 from quorum.strategies.model import predictor

@@ -11,19 +11,19 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.runtime import jit
 from quorum.agents.indicators import averages
 from quorum.agents.series.evaluate import Interpreter
 from quorum.replay.backtest import Backtest, Data
 from quorum.research.experiments.sweep import SharedData, book_with
+from quorum.runtime import jit
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.strategies import compile as compiler
-from quorum.strategies import shared
-from quorum.strategies.shared import SharedIndicators
+from quorum.strategies import shared_indicators
+from quorum.strategies.shared_indicators import SharedIndicators
 from tests.replay.market import IDS, START, Market, book_of
 from tests.replay.memorylog import MemoryLog
 from tests.replay.test_shortcut import BOOK, market
@@ -75,7 +75,7 @@ def test_the_logs_are_equal(is_compiled: bool, room: int, monkeypatch: pytest.Mo
     books = list(grid(base, MIXED, (2, 3, 5), (2, 3, 4)))
     books += [replace(books[0], text=replace(base.text, window_min=5)), replace(books[0], cash=base.cash / 10**6)]
     books += [replace(books[0], features=replace(base.features, bar_s=300))]
-    monkeypatch.setattr(shared, "MAX_KEPT_BYTES", room)
+    monkeypatch.setattr(shared_indicators, "MAX_KEPT_BYTES", room)
     alone, indicators = [logged(book, data) for book in books], SharedIndicators(data.inputs)
     assert b"has closed the position" in b"".join(alone[0]["signals"])
     if is_compiled:

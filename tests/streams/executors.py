@@ -23,7 +23,7 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.script import play
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage

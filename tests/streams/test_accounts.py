@@ -14,8 +14,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
-from quorum.streams.models.accounts import Account
-from quorum.streams.models.recall import Recall, repeated
+from quorum.streams.models.answer_cache import Recall, repeated
+from quorum.streams.models.budgets import Account
 from quorum.streams.monitoring import metrics
 from tests.integration.model_clients import COST, WORST, paid_book
 from tests.replay.test_gateway import request, verdict

@@ -44,15 +44,15 @@ from quorum.schemas.events.operations import (
 )
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.streams.alerts.conditions import Conditions, Incidents, Problem, misrouted
-from quorum.streams.alerts.courier import Courier, Dispatch
+from quorum.streams.alerts.confirmation_links import Links
+from quorum.streams.alerts.delivery import Courier, Dispatch
 from quorum.streams.alerts.events import kind_of, report
-from quorum.streams.alerts.links import Links
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
 from quorum.streams.alerts.worker import Alerter, LakeLag
 from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.models.accounts import alert_of
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.models.budgets import alert_of
 from tests.agents.builders import make_book
 from tests.schemas.samples import full, sparse
 

@@ -24,7 +24,7 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import pack, unpack
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.agents.builders import make_input
 from tests.schemas.samples import full
 from tests.streams.papers import replayed

@@ -9,12 +9,12 @@ import pytest
 from quorum.schemas.errors import BookError, KafkaError, UnconfirmedError
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.streams import kafkalog
+from quorum.streams import kafka_log
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.changes import start_of
+from quorum.streams.ops.command_outcome import Outcome
 from quorum.streams.ops.commands import command
-from quorum.streams.ops.outcome import Outcome
 from tests.agents.builders import make_book, make_input
 
 KILL = make_input(KillSwitchPulled, 1, "book", operator="ann", reason="test")
@@ -22,8 +22,8 @@ KILL = make_input(KillSwitchPulled, 1, "book", operator="ann", reason="test")
 
 def kill(**steps: mock.Mock) -> Outcome:
     working = {"publisher": mock.Mock(), "_await_entry": mock.Mock(return_value=Outcome(seq=7))}
-    with mock.patch.object(kafkalog, "bounds_of", return_value={}):
-        event_log = kafkalog.KafkaLog(Kafka())
+    with mock.patch.object(kafka_log, "bounds_of", return_value={}):
+        event_log = kafka_log.KafkaLog(Kafka())
         vars(event_log).update(working | steps)
         return command(event_log, KILL, 1, sign=False)
 

@@ -8,13 +8,13 @@ from decimal import Decimal
 import msgspec
 import pytest
 
+from quorum.archive.processed.sentiment import LEXICONS
 from quorum.connectors.models.comprehend import cost
 from quorum.connectors.models.provider import FREE, CallError
-from quorum.archive.processed.sentiment import LEXICONS
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.streams.models.limits import FAILURES_IN_A_ROW, OPEN_NS
+from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW, OPEN_NS
 from quorum.streams.monitoring import metrics
 from quorum.streams.processing.comprehend import DailySpending, Measurer
 from quorum.streams.processing.windows import sentiment_windows

@@ -20,7 +20,7 @@ from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.processing.book_feeds import alerts_of
-from quorum.streams.processing.feeding import FeedAlert, FeedHost, HostSink
+from quorum.streams.processing.feed_host import FeedAlert, FeedHost, HostSink
 from tests.agents.builders import make_book
 from tests.patience import is_reached
 

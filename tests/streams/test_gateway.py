@@ -25,11 +25,11 @@ from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.streams.models import asking, limits
+from quorum.streams.models import concurrent_calls, rate_limits
 from quorum.streams.models.answering import Answering
-from quorum.streams.models.asking import Asking
+from quorum.streams.models.concurrent_calls import Asking
 from quorum.streams.models.gateway import OffsetTracker
-from quorum.streams.models.limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
+from quorum.streams.models.rate_limits import FAILURES_IN_A_ROW, OPEN_NS, Circuit, Rate, Terms
 from tests.patience import PATIENCE_S
 from tests.replay.test_gateway import book, request
 
@@ -127,20 +127,20 @@ def test_a_hanging_model_fails_at_its_deadline_without_delaying_others() -> None
 def test_a_hanging_call_frees_its_slot_at_the_deadline() -> None:
     stuck, free = blocked()
     scene = Scene(stuck)
-    many = 3 * limits.CONCURRENT_CALLS
+    many = 3 * rate_limits.CONCURRENT_CALLS
     for number in range(many):
         scene.asking.ask(request(0, id=f"r{number}", deadline_at=scene.now + (number + 1) * NS_PER_S))
-    wait_for(lambda: stuck.calls == limits.CONCURRENT_CALLS)
-    scene.now += limits.CONCURRENT_CALLS * NS_PER_S
-    failures = scene.answers(limits.CONCURRENT_CALLS)
-    assert {verdict.cause for verdict in failures} == {f"r{number}" for number in range(limits.CONCURRENT_CALLS)}
-    wait_for(lambda: stuck.calls == 2 * limits.CONCURRENT_CALLS)
+    wait_for(lambda: stuck.calls == rate_limits.CONCURRENT_CALLS)
+    scene.now += rate_limits.CONCURRENT_CALLS * NS_PER_S
+    failures = scene.answers(rate_limits.CONCURRENT_CALLS)
+    assert {verdict.cause for verdict in failures} == {f"r{number}" for number in range(rate_limits.CONCURRENT_CALLS)}
+    wait_for(lambda: stuck.calls == 2 * rate_limits.CONCURRENT_CALLS)
     free.set()
-    assert {type(verdict) for verdict in scene.answers(many - limits.CONCURRENT_CALLS)} == {VerdictGiven}
+    assert {type(verdict) for verdict in scene.answers(many - rate_limits.CONCURRENT_CALLS)} == {VerdictGiven}
 
 
 def test_stops_calling_a_model_with_too_many_hanging_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(asking, "MAX_HANGING", 3)
+    monkeypatch.setattr(concurrent_calls, "MAX_HANGING", 3)
     stuck, free = blocked()
     scene = Scene(stuck)
     for number in range(3):
@@ -294,14 +294,14 @@ def test_a_model_whose_answers_are_no_votes_is_paused_for_long() -> None:
         def answer(self, question: VerdictRequested, within_s: float) -> Answer:
             return Answer(said=Failure(reason="unparsable"))
 
-    scene = Scene(Rambling(), circuit=Circuit("openai"), answers=limits.AnswerCircuit("b/words"))
+    scene = Scene(Rambling(), circuit=Circuit("openai"), answers=rate_limits.AnswerCircuit("b/words"))
 
     def reason(number: int) -> str:
         scene.asking.ask(request(0, id=f"r{number}", deadline_at=scene.now + NS_PER_S))
         return getattr(scene.answers(1)[0], "reason", "")
 
-    assert {reason(number) for number in range(limits.UNUSABLE_IN_A_ROW)} == {"unparsable"}
-    scene.now += limits.UNUSABLE_OPEN_NS - 1
+    assert {reason(number) for number in range(rate_limits.UNUSABLE_IN_A_ROW)} == {"unparsable"}
+    scene.now += rate_limits.UNUSABLE_OPEN_NS - 1
     assert reason(100) == "unavailable"
     scene.now += 1
     assert [reason(101), reason(102)] == ["unparsable", "unavailable"]

@@ -22,7 +22,7 @@ from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
 from quorum.streams.journal.intake import STALE_NS, Intake, alert_about, head_of, identity_of
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from tests.agents.builders import bar
 from tests.schemas.samples import sparse
 from tests.streams.accounts import with_account

@@ -9,9 +9,9 @@ import pyarrow as pa
 import pytest
 from confluent_kafka import Message
 
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.chain_elements import Manifest
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import Fields, raw_records, raw_table
-from quorum.archive.lake.links import Manifest
 from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError

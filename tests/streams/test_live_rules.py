@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.changes import differences
 from quorum.agents.desk import Desk
+from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, settings_of
@@ -19,12 +20,11 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
 from quorum.storage.warm_up_bars import histories
-from quorum.archive.reader.sources import open_archive
 from quorum.strategies.runtime import live
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake, alert_about
-from quorum.streams.ops.effects import rule_effects
-from quorum.streams.records import Record
+from quorum.streams.ops.change_preview import rule_effects
+from quorum.streams.raw_records import Record
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input
 from tests.agents.scene import all_of, only
 from tests.replay import archives

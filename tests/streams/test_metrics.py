@@ -26,7 +26,7 @@ from quorum.streams.executor import worker  # noqa: F401 - registers its gauges
 from quorum.streams.journal.intake import Intake
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.metrics import DeskMeter, SequencerMeter
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from tests.agents.builders import BTC, ETH, T0, bar, clock, make_book
 from tests.architecture.tree import ROOT
 from tests.schemas.samples import full

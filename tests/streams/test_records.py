@@ -16,7 +16,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
 from quorum.streams.kafka import records
-from quorum.streams.kafka.faust import batches
+from quorum.streams.kafka.faust import header_decoding
 from quorum.streams.kafka.records import LOST_HEADERS, JournalRecord, read_own
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack
@@ -79,7 +79,7 @@ def test_an_impossible_amount_is_skipped_and_logged(
 def test_aiokafka_reads_the_neighbors_of_an_invalid_header_name_unchanged(packing: str) -> None:
     sent = [Raw(b"a", None, [(b"n", None)], 5), Raw(None, b"k", [(b"\xff", b"")], 3), Raw(b"", b"", (), 9)]
     batch = batch_of(sent, PACKINGS[packing])
-    batches.install()
+    header_decoding.install()
     fetched = fetcher.MemoryRecords(batch + batch[:-1])  # a fetch may end within a batch
     read = fetcher.PartitionRecords(fetcher.TopicPartition("t", 0), fetched, None, 0, None, None, True, 1)
     assert [(each.offset, each.value, each.key, list(each.headers), each.timestamp) for each in read] == [

@@ -24,8 +24,8 @@ from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.records import Record
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.raw_records import Record
 from tests.agents.builders import BTC, make_book
 
 START = 1_700_000_000 * NS_PER_S

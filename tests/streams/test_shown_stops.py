@@ -20,7 +20,7 @@ from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.embedded.log import EmbeddedFollower
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.ops import watching
+from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.overview import Overview
 from tests.agents.builders import BTC, at, make_book
 from tests.streams.test_overview import event, overview, processed
@@ -99,10 +99,10 @@ def test_a_split_restates_an_earlier_fill_once(monkeypatch: pytest.MonkeyPatch) 
 
     reader = Mock(topic_of=lambda message: message.topic())
     reader.gather.return_value = map(record, (STOP, ENTRY, SPLIT, FILL, copy_of(SPLIT, 8)))
-    monkeypatch.setattr(watching, "_reader", lambda _: reader)
-    monkeypatch.setattr(watching, "bounds_of", lambda *_: {})
-    monkeypatch.setattr(watching, "header_of", lambda *_: None)
-    watcher = watching.KafkaWatcher(Kafka())
+    monkeypatch.setattr(topic_watcher, "_reader", lambda _: reader)
+    monkeypatch.setattr(topic_watcher, "bounds_of", lambda *_: {})
+    monkeypatch.setattr(topic_watcher, "header_of", lambda *_: None)
+    watcher = topic_watcher.KafkaWatcher(Kafka())
     watcher.follow(0)
     assert stops(watcher.overview) == {BTC: "23"}
 

@@ -16,7 +16,7 @@ from quorum.runtime import crashes
 from quorum.schemas.errors import KafkaError
 from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.live import Worker
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped

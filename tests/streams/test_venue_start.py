@@ -15,20 +15,20 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.records import BARS
-from quorum.connectors.exchanges import ccxt
+from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.exchange import Quotes
-from quorum.connectors.feeds.implied import implied_feeds, lacking_depth, unfed
+from quorum.connectors.feeds.from_instruments import implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, open_feed
-from quorum.connectors.feeds.venue import Traits
 from quorum.connectors.feeds.watchdog import InstrumentWatch
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeRejected
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.ops.history import check_feeds, history_ends, venue_histories
+from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.processing.book_feeds import FeedPlan
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
@@ -260,7 +260,7 @@ def test_sampled_quotes_are_few_and_end_with_the_newest() -> None:
 def test_ccxt_loads_an_exchange_when_it_is_used_and_has_them_all() -> None:
     script = """
 import sys
-from quorum.connectors.exchanges import ccxt
+from quorum.connectors.lazy_ccxt import ccxt
 assert ccxt.pro.binanceusdm().id == "binanceusdm"
 assert not [name for name in sys.modules if name.endswith(".kraken")]
 import ccxt.async_support

@@ -20,7 +20,7 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.streams.alerts import worker as alerts
 from quorum.streams.embedded import worker
 from quorum.streams.embedded.executor import VenueExecutor
-from quorum.streams.executor import executing
+from quorum.streams.executor import live_executor
 from quorum.streams.ops import commands
 from quorum.streams.ops.overview import Overview
 from tests.agents.builders import BTC, at, make_book
@@ -111,9 +111,9 @@ def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch)
 def test_a_worker_fails_if_its_executor_leaves_an_entry_behind(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("Host", "FollowingPart", "Predictors"):
         monkeypatch.setattr(worker, name, Mock())
-    monkeypatch.setattr(executing, "WIND_DOWN_NS", 0)
-    monkeypatch.setattr(executing, "Registry", MagicMock())
-    monkeypatch.setattr(executing, "disagreement", lambda *_: "")
+    monkeypatch.setattr(live_executor, "WIND_DOWN_NS", 0)
+    monkeypatch.setattr(live_executor, "Registry", MagicMock())
+    monkeypatch.setattr(live_executor, "disagreement", lambda *_: "")
     case, stopping = Case(), threading.Event()
 
     def without_log() -> Iterator[float]:

@@ -32,7 +32,7 @@ from tests.system.kafka.consumer import Consumer
 from tests.system.kafka.producer import AdminClient, Producer
 
 PACKAGES = (
-    "quorum.streams.ops.command_envelope",
+    "quorum.runtime.command_envelope",
     "quorum.strategies.runtime",
     "quorum.streams.",
     "quorum.connectors.models",

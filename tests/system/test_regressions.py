@@ -21,7 +21,7 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import FOREVER_S, START, Kernel, Process

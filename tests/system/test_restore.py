@@ -19,8 +19,8 @@ from confluent_kafka import KafkaException
 
 from quorum.agents.common.snapshot import unpack
 from quorum.replay.audit.run import audit
+from quorum.replay.code_version import Software
 from quorum.replay.exchange.state import ExchangeState
-from quorum.replay.software import Software
 from quorum.schemas.base import NS_PER_MS, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -42,7 +42,7 @@ from quorum.streams.kafka.reading import Reader, newest_position, read_back, rea
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export

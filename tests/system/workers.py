@@ -19,7 +19,7 @@ from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.archiver import Archiver
 from quorum.streams.live import ROLES, Worker
 from quorum.streams.monitoring.health import Health

@@ -17,8 +17,8 @@ from typer.testing import CliRunner, Result
 
 from quorum.cli.main import app
 from quorum.cli.venue import certify
+from quorum.connectors.venues.adapter_choice import ADAPTERS
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.opening import ADAPTERS
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError

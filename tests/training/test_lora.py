@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.models.own.llama import LlamaVoter
-from quorum.connectors.models.own.short import VOTES, short_prompt
+from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
 from quorum.research.learning.card import read_card
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.research.learning.lora.settings import Settings, best_of

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 import msgspec
 
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode

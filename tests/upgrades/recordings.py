@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.streams.lake.restore import records_in

@@ -20,8 +20,8 @@ from confluent_kafka import Consumer, TopicPartition
 
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
-from quorum.streams.ops.command_envelope import envelope
 from quorum.replay.audit.run import audit
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, TradeConfirmed, TradeRequested
@@ -35,7 +35,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.export import export
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.agents.builders import BTC, ETH, TRADING_RULES, bar, news

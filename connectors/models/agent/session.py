@@ -19,7 +19,6 @@ from typing import Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
 from quorum.connectors.models.budget import OverBudgetError
 from quorum.connectors.models.chat import Chat, Message, Turn
@@ -27,6 +26,7 @@ from quorum.connectors.models.client import MIN_CALL_S, Call, Emit, ModelClient,
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.prompts import REPLAYED
 from quorum.connectors.models.provider import CallError, Reply, name_of
+from quorum.connectors.text_cleaning import tidied
 from quorum.connectors.voters.protocol import Answer, Failure
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import QuorumError

@@ -15,11 +15,11 @@ from tempfile import TemporaryDirectory
 from msgspec import json
 from msgspec.structs import replace
 
-from quorum.display import formats
 from quorum.connectors.files.consent import guard_keys
 from quorum.connectors.models.agent.server import POLL_S, serving
 from quorum.connectors.models.agent.session import Means, Session, StepError
 from quorum.connectors.models.agent.tools import QUERIES, function_of
+from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import FORM, MAX_ANSWER_BYTES, answer_of
 from quorum.connectors.models.chat import Chat, Message, Offer, Turn
 from quorum.connectors.models.client import SPARE_S, Step
@@ -27,8 +27,8 @@ from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.models.own.process import STDERR, kill_group, untrusted
 from quorum.connectors.models.prompts import WITH_RESULTS, render, with_results
 from quorum.connectors.models.provider import name_of, quotable
-from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, no_opinion
+from quorum.display import formats
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.base import base_of
 from quorum.schemas.book.code import Code

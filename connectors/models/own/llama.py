@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from quorum.connectors.extras import not_installed
 from quorum.connectors.files.weights import read_weights
+from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of, grammar_schema
-from quorum.connectors.models.own.short import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
+from quorum.connectors.models.own.short_prompt import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import name_of, quotable
-from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, abstention, computed, no_opinion
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.weights import Weights

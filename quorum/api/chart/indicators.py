@@ -24,10 +24,10 @@ from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter
 from quorum.agents.series.graph import table_graph, with_settings
 from quorum.agents.series.loading import rule_in
 from quorum.display.formats import span
-from quorum.runtime.thread_priority import give_way
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
 from quorum.reports.timeline.timeline import Timeline
+from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError

@@ -15,11 +15,11 @@ import msgspec
 
 from quorum.agents.common.calendar import WALL_CLOCK, clocks
 from quorum.agents.text.lexicon import polarity, words
-from quorum.api.commanding import Commander
+from quorum.api.idempotent_commands import Commander
 from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of, logged_answer
 from quorum.api.predictions.scores import COLUMNS
 from quorum.api.security.credentials import Credential
-from quorum.api.sources import Source, Sources
+from quorum.api.served_books import Source, Sources
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.display.formats import iso
 from quorum.reports.state import BookState, Status

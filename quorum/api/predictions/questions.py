@@ -9,7 +9,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from quorum.api.sharing import Derived
+from quorum.api.shared_results import Derived
 from quorum.connectors.voters import Opinion
 from quorum.reports.state import QuestionEnd
 from quorum.reports.timeline.timeline import seq_of

@@ -17,7 +17,7 @@ from quorum.agents.common.money import plain
 from quorum.agents.common.regime import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES
 from quorum.agents.voting.consensus import ACTIONS
-from quorum.api.sharing import Derived
+from quorum.api.shared_results import Derived
 from quorum.display.formats import iso
 from quorum.reports.measures.calibration import Calibration, calibration_of
 from quorum.reports.measures.scorecard import OUTCOME, HitRate, Table, hit_rate, outcome_row, table_of

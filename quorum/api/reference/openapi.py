@@ -11,7 +11,7 @@ from fastapi.openapi.utils import get_openapi
 from starlette.staticfiles import StaticFiles
 
 from quorum.api.errors import Problem
-from quorum.api.wire import RETURNED
+from quorum.api.route_helpers import RETURNED
 
 DESCRIPTION = """\
 Reads the logs of finished runs and live books, and sends commands to live books.

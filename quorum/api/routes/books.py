@@ -7,8 +7,8 @@ from typing import Annotated, Any, Literal
 import msgspec
 from fastapi import APIRouter, Depends, Query
 
+from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.overview import Health, health_of
-from quorum.api.wire import BookId, Json, Served, Time, returns
 from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState

@@ -13,8 +13,8 @@ from fastapi import APIRouter, Query
 from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
+from quorum.api.route_helpers import BookId, Json, Served, Time, returns
 from quorum.api.routes.books import Opened
-from quorum.api.wire import BookId, Json, Served, Time, returns
 from quorum.reports.pages.chart import Chart
 from quorum.reports.pages.figures import Figures, figures_of
 from quorum.reports.pages.results import Summary

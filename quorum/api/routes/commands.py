@@ -8,8 +8,8 @@ from typing import Literal
 from fastapi import APIRouter, HTTPException
 from pydantic import BaseModel, Field
 
-from quorum.api.commanding import Receipt
-from quorum.api.wire import Caller, Commands, Json, Reason, RetryKey, needs, returns
+from quorum.api.idempotent_commands import Receipt
+from quorum.api.route_helpers import Caller, Commands, Json, Reason, RetryKey, needs, returns
 from quorum.schemas.commands import OPERATIONS
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events import control

@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Annotated
 import msgspec
 from fastapi import APIRouter, FastAPI, HTTPException, Query, Request
 
+from quorum.api.route_helpers import BookId, Caller, Json, Served, held, returns
 from quorum.api.security.credentials import Credential
-from quorum.api.wire import BookId, Caller, Json, Served, held, returns
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
@@ -22,10 +22,10 @@ from quorum.schemas.errors import LogError, QuorumError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.journal.intake import PUBLIC, Intake
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 
 if TYPE_CHECKING:
-    from quorum.streams.eventlog import EventLog, Publisher
+    from quorum.streams.event_log import EventLog, Publisher
 
 
 @asynccontextmanager

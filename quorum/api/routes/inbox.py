@@ -13,7 +13,7 @@ from fastapi import APIRouter, Query
 
 from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
-from quorum.api.wire import Json, Served, returns
+from quorum.api.route_helpers import Json, Served, returns
 from quorum.reports.explain.causes import Entry
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import evidence

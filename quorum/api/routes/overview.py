@@ -12,9 +12,9 @@ import msgspec
 from fastapi import APIRouter
 from starlette.responses import StreamingResponse
 
-from quorum.api.sharing import Feed
-from quorum.api.sources import RunSummary, Source, Sources, StudySummary
-from quorum.api.wire import Json, OrderedJson, Served, held, returns
+from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
+from quorum.api.served_books import RunSummary, Source, Sources, StudySummary
+from quorum.api.shared_results import Feed
 from quorum.reports.state import BookState, State
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError

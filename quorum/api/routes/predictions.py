@@ -23,9 +23,9 @@ from quorum.api.predictions.analysis import (
 )
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
 from quorum.api.predictions.scores import COLUMNS, ModelScores, ScoreFilter, score_models, scores_csv
-from quorum.api.sharing import Feed
-from quorum.api.sources import Sources
-from quorum.api.wire import Caller, Commands, Json, RetryKey, Served, Time, require, returns
+from quorum.api.route_helpers import Caller, Commands, Json, RetryKey, Served, Time, require, returns
+from quorum.api.served_books import Sources
+from quorum.api.shared_results import Feed
 from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import Timeframe

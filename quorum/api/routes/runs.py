@@ -11,8 +11,8 @@ import numpy as np
 from fastapi import APIRouter, Query
 
 from quorum.agents.common.frame import Floats, Ints
+from quorum.api.route_helpers import Json, OrderedJson, Served, returns
 from quorum.api.routes.whatif import run_folder
-from quorum.api.wire import Json, OrderedJson, Served, returns
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered

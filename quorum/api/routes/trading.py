@@ -12,13 +12,13 @@ from fastapi import APIRouter, HTTPException, Query
 from msgspec.structs import replace
 from pydantic import BaseModel, Field
 
-from quorum.api.commanding import Receipt
+from quorum.api.idempotent_commands import Receipt
+from quorum.api.route_helpers import BookId, Caller, Commands, Json, Reason, RetryKey, Served, needs, returns
 from quorum.api.routes.books import Opened
 from quorum.api.routes.overview import health_of
-from quorum.api.sources import Sources
+from quorum.api.served_books import Sources
 from quorum.api.trading.account import DETAILS, account_of, order_of
 from quorum.api.trading.views import Account, Order
-from quorum.api.wire import BookId, Caller, Commands, Json, Reason, RetryKey, Served, needs, returns
 from quorum.reports.candles import Candles, Shares
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S

@@ -16,11 +16,11 @@ from typing import Annotated
 import msgspec
 from fastapi import APIRouter, FastAPI, HTTPException, Query
 
-from quorum.api.sources import Sources
-from quorum.api.wire import Json, Served, held, needs, returns
+from quorum.api.route_helpers import Json, Served, held, needs, returns
+from quorum.api.served_books import Sources
 from quorum.api.work.drafts import WhatIfRequest
 from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
-from quorum.replay.difference.child import in_child
+from quorum.replay.difference.child_process import in_child
 from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
 from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of, replay_changed
 from quorum.reports.pages.compare import Finished

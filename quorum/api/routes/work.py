@@ -16,10 +16,10 @@ from fastapi import APIRouter, Depends, FastAPI, HTTPException, Query, Request
 from pydantic import BaseModel, Field
 
 from quorum.api.errors import without_paths
+from quorum.api.route_helpers import Caller, Json, Served, require, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.api.security.login import Granted
-from quorum.api.sources import Sources
-from quorum.api.wire import Caller, Json, Served, require, returns
+from quorum.api.served_books import Sources
 from quorum.api.work.drafts import Draft, Planner, Word, check_name, free_name
 from quorum.api.work.jobs import Job, Jobs, Plan
 from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from fastapi import APIRouter, Response
 
-from quorum.reports.pages.scripts import bundle
+from quorum.reports.pages.script_bundle import bundle
 from quorum.schemas.errors import NotFoundError
 
 FOLDER = Path(__file__).parent

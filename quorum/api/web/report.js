@@ -1,4 +1,4 @@
-// Runs report.html: the parts of a run's page, drawn from data in the file. quorum/reports/pages/page.py writes both.
+// Runs report.html: the parts of a run's page, drawn from data in the file. quorum/reports/pages/run_report.py writes both.
 
 import { h, patch } from "./lib/dom.js";
 import * as format from "./lib/format.js";

@@ -18,10 +18,10 @@ from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHan
 
 from quorum.api.work.jobs import Action, Plan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
-from quorum.display.choices import one_of
-from quorum.connectors.files.strictyaml import parse_yaml
+from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
+from quorum.display.choices import one_of
 from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Change, Changeable, ModelOption
 from quorum.reports.pages.compare import Finished
@@ -34,7 +34,7 @@ from quorum.storage.book.files import written_settings
 from quorum.storage.book.fitting import Fitted, fitted_to
 from quorum.storage.book.overrides import assignments, environment_values
 from quorum.storage.book.starter import SCHEMA_FILE, book_yaml
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 from quorum.strategies.library import library
 from quorum.strategies.runtime import require_trusted
 

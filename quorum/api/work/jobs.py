@@ -21,7 +21,7 @@ from typing import Literal
 import msgspec
 
 from quorum.api.errors import without_paths
-from quorum.api.sources import Sources
+from quorum.api.served_books import Sources
 from quorum.api.work.workspace import Workspace
 from quorum.connectors.environment import VARIABLES
 from quorum.runtime.import_path import safe_variables

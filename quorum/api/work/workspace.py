@@ -18,9 +18,9 @@ from typing import Any
 
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.code import read_code
-from quorum.connectors.files.plain import is_inside
-from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
+from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.files.untrusted_paths import is_inside
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.voters import VOTERS
 from quorum.schemas.book.book import Book

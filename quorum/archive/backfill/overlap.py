@@ -6,12 +6,12 @@ from itertools import groupby
 from math import isclose
 from typing import Any
 
-from quorum.archive.listing import read_series, topic_files
-from quorum.archive.shared import SHARED
-from quorum.archive.backfill.state import FOLDER, BackfillRequest
-from quorum.archive.backfill.venue import RefusedError, Venue
+from quorum.archive.backfill.exchange_history import RefusedError, Venue
+from quorum.archive.backfill.progress import FOLDER, BackfillRequest
+from quorum.archive.importers.import_checks import SAME_PRICE
 from quorum.archive.importers.report import utc
-from quorum.archive.importers.vetting import SAME_PRICE
+from quorum.archive.listing import read_series, topic_files
+from quorum.archive.yearly_files import SHARED
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError

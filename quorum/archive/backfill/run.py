@@ -16,19 +16,19 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.columns import Ints
-from quorum.archive.folders import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
-from quorum.archive.listing import ArchiveFile, read_columns
+from quorum.archive.backfill.exchange_history import Trade, Venue
 from quorum.archive.backfill.overlap import check_overlap
-from quorum.archive.backfill.state import BackfillRequest, CompletedSpans, Span
-from quorum.archive.backfill.venue import Trade, Venue
-from quorum.connectors.feeds.venue import Candle, together
+from quorum.archive.backfill.progress import BackfillRequest, CompletedSpans, Span
+from quorum.archive.column_checks import Ints
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.examine import examine
-from quorum.archive.importers.measures import gaps
-from quorum.archive.importers.raw import with_positions
+from quorum.archive.importers.raw_tables import with_positions
 from quorum.archive.importers.report import Dropped, Gaps, Report
+from quorum.archive.importers.row_statistics import gaps
+from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.settings import Settings
+from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
+from quorum.archive.listing import ArchiveFile, read_columns
+from quorum.connectors.feeds.ccxt_exchange import Candle, together
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import missing_ranges
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, market_id

@@ -9,8 +9,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.columns import Mask
-from quorum.archive.importers.raw import NO_ROWS, ROW
+from quorum.archive.column_checks import Mask
+from quorum.archive.importers.raw_tables import NO_ROWS, ROW
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.settings import Settings
 from quorum.archive.importers.vendors import UNKNOWN, Vendor

@@ -17,14 +17,14 @@ import numpy as np
 import pyarrow as pa
 from msgspec import field
 
-from quorum.archive.folders import DEPTH
-from quorum.connectors.files.unpacking import lines
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.levels import Levels
 from quorum.archive.importers.market import market_batch
-from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.order_book import Levels
+from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.settings import Settings
+from quorum.archive.layout import DEPTH
+from quorum.connectors.files.size_limits import lines
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError

@@ -20,16 +20,16 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from quorum.connectors.files.calendars import stored
-from quorum.archive.importers.actions import Told, simplest, starts_of
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.mapping import Picked
-from quorum.archive.importers.names import OHLC
-from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.column_mapping import Picked
+from quorum.archive.importers.column_names import OHLC
+from quorum.archive.importers.column_types import floats, mostly, times
+from quorum.archive.importers.corporate_actions import Told, simplest, starts_of
+from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import SUSPICIOUS
 from quorum.archive.importers.symbols import instruments, symbol_in
-from quorum.archive.importers.values import floats, mostly, times
 from quorum.archive.importers.vendors import Vendor
+from quorum.connectors.files.calendars import stored
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 

@@ -8,17 +8,17 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.importers.actions import ACTIONS, note_adjustment
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.clocks import Subject, bar_times, event_times, with_times
-from quorum.archive.importers.levels import quotes_of_changes
-from quorum.archive.importers.mapping import LEVEL, Picked
-from quorum.archive.importers.names import OHLC
+from quorum.archive.importers.column_mapping import LEVEL, Picked
+from quorum.archive.importers.column_names import OHLC
+from quorum.archive.importers.column_types import booleans, floats, integers, is_text, sides, times
+from quorum.archive.importers.corporate_actions import ACTIONS, note_adjustment
 from quorum.archive.importers.numbers import numbers
-from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.order_book import quotes_of_changes
+from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import BLANK
 from quorum.archive.importers.symbols import instruments, of_symbol
-from quorum.archive.importers.values import booleans, floats, integers, is_text, sides, times
+from quorum.archive.importers.timestamps import Subject, bar_times, event_times, with_times
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, base_of, market_id
 from quorum.schemas.currencies import NATIONAL, is_coin
 from quorum.schemas.errors import ArchiveError

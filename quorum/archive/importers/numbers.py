@@ -12,8 +12,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.column_types import floats, is_text
 from quorum.archive.importers.report import printable
-from quorum.archive.importers.values import floats, is_text
 from quorum.schemas.errors import ArchiveError
 
 _ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽]|[\x{a0}\x{202f}]"

@@ -10,26 +10,26 @@ from pathlib import Path
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
-from quorum.connectors.files.plain import file_sha256, is_inside
-from quorum.connectors.files.unpacking import check_unpacked
-from quorum.archive.importers.actions import actions_of, filled, listed_actions
 from quorum.archive.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
 from quorum.archive.importers.binance import is_recording, read_binance
-from quorum.archive.importers.clocks import with_times
-from quorum.archive.importers.earlier import PreviousImports, Source
-from quorum.archive.importers.examine import examine
+from quorum.archive.importers.column_mapping import pick
+from quorum.archive.importers.corporate_actions import actions_of, filled, listed_actions
+from quorum.archive.importers.import_checks import Vetting
 from quorum.archive.importers.lean import is_lean, is_lean_actions, lean_actions, pick_lean
-from quorum.archive.importers.mapping import pick
 from quorum.archive.importers.market import market_batch
-from quorum.archive.importers.raw import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
+from quorum.archive.importers.previous_imports import PreviousImports, Source
+from quorum.archive.importers.raw_tables import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
 from quorum.archive.importers.report import Report, printable
+from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.series import series_batch
 from quorum.archive.importers.settings import Settings, check_options
 from quorum.archive.importers.symbols import ENDINGS, of_symbol, one_row_per_key
 from quorum.archive.importers.texts import text_batch
+from quorum.archive.importers.timestamps import with_times
 from quorum.archive.importers.vendors import vendor_of
-from quorum.archive.importers.vetting import Vetting
+from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.connectors.files.size_limits import check_unpacked
+from quorum.connectors.files.untrusted_paths import file_sha256, is_inside
 from quorum.schemas.errors import ArchiveError
 
 HELD_BYTES = 256 << 20

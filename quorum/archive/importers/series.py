@@ -7,15 +7,15 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.clocks import Subject, are_midnights, event_times, with_times
-from quorum.archive.importers.mapping import OTHER, Picked
+from quorum.archive.importers.column_mapping import OTHER, Picked
+from quorum.archive.importers.column_types import strings, times
 from quorum.archive.importers.market import is_blank
 from quorum.archive.importers.numbers import numbers
-from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import printable
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import ENDINGS, instruments, of_symbol
-from quorum.archive.importers.values import strings, times
+from quorum.archive.importers.timestamps import Subject, are_midnights, event_times, with_times
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 

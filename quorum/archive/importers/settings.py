@@ -8,7 +8,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.archive.importers.values import split_zone
+from quorum.archive.importers.column_types import split_zone
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME

@@ -8,12 +8,12 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.folders import TEXT_KINDS
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.mapping import Picked
+from quorum.archive.importers.column_mapping import Picked
+from quorum.archive.importers.column_types import strings
 from quorum.archive.importers.report import printable
 from quorum.archive.importers.settings import check_instrument
-from quorum.archive.importers.values import strings
+from quorum.archive.layout import TEXT_KINDS
 from quorum.schemas.base import base_of
 from quorum.schemas.currencies import NATIONAL, currency_of, is_coin
 from quorum.schemas.errors import ArchiveError

@@ -9,13 +9,13 @@ from __future__ import annotations
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.text_cleaning import LIMITS, content_id, keyed_id, printable_part, text_hash
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.clocks import event_times
-from quorum.archive.importers.mapping import Picked
-from quorum.archive.importers.raw import ROW
+from quorum.archive.importers.column_mapping import Picked
+from quorum.archive.importers.column_types import booleans, integers, strings
+from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.settings import check_key
-from quorum.archive.importers.values import booleans, integers, strings
+from quorum.archive.importers.timestamps import event_times
+from quorum.connectors.text_cleaning import LIMITS, content_id, keyed_id, printable_part, text_hash
 from quorum.schemas.errors import ArchiveError
 
 FirstKey = dict[str, str | None]

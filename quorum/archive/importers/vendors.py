@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from quorum.archive.importers.values import sample
+from quorum.archive.importers.column_types import sample
 
 SERVER = "server"
 """Zone of a server that its owner has chosen. Even Unix times are in it."""

@@ -10,10 +10,10 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from quorum.archive.columns import Floats, Ints
-from quorum.archive.listing import Series, archive_files, read_series
-from quorum.archive.importers.raw import Progress
+from quorum.archive.column_checks import Floats, Ints
+from quorum.archive.importers.raw_tables import Progress
 from quorum.archive.importers.report import printable
+from quorum.archive.listing import Series, archive_files, read_series
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_S
 

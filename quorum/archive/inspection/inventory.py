@@ -14,10 +14,10 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.columns import Floats, Ints
-from quorum.archive.folders import MARKET_KINDS, TEXT_KINDS, by_value
+from quorum.archive.column_checks import Floats, Ints
+from quorum.archive.importers.row_statistics import outliers
+from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS, by_value
 from quorum.archive.listing import ArchiveFile, archive_files, read_columns
-from quorum.archive.importers.measures import outliers
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.currencies import is_coin

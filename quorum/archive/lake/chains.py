@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
 
+from quorum.archive.lake.chain_elements import Compaction, File, Head, Manifest, Merge, Plan, digest_of, read_link
 from quorum.archive.lake.layout import chain_folder, compactions_folder
-from quorum.archive.lake.links import Compaction, File, Head, Manifest, Merge, Plan, digest_of, read_link
 from quorum.connectors.store.protocol import Store, get_all
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError

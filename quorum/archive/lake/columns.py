@@ -14,8 +14,8 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.folders import DEPTH, SCHEMAS, with_depth
-from quorum.archive.lake.kafkarecord import packed
+from quorum.archive.lake.kafka_record import packed
+from quorum.archive.layout import DEPTH, SCHEMAS, with_depth
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.actions import ActionTaken

@@ -12,10 +12,10 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.archive.folders import ROW_GROUP_ROWS, encoded, joined
+from quorum.archive.lake.chain_elements import Compaction, File, Merge, digest_of, file_of
 from quorum.archive.lake.chains import Partition, read_partition
 from quorum.archive.lake.layout import compactions_folder, hour_of, read_file
-from quorum.archive.lake.links import Compaction, File, Merge, digest_of, file_of
+from quorum.archive.layout import ROW_GROUP_ROWS, encoded, joined
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.codec import encode

@@ -15,9 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from quorum.archive.folders import EVENTS
 from quorum.archive.lake.columns import envelope
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import (
     RECORD_COLUMNS,
     DataFile,
@@ -27,6 +26,7 @@ from quorum.archive.lake.layout import (
     raw_table,
     table_of,
 )
+from quorum.archive.layout import EVENTS
 from quorum.schemas.base import Event
 from quorum.schemas.codec import UNREADABLE, decode_own
 from quorum.schemas.fields import BOOK_NAME

@@ -14,9 +14,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.archive.folders import HOUR, encoded, folder_of
+from quorum.archive.lake.kafka_record import KafkaRecord
+from quorum.archive.layout import HOUR, encoded, folder_of
 from quorum.connectors.files.parquet import read_parquet
-from quorum.archive.lake.kafkarecord import KafkaRecord
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MS
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS

@@ -10,10 +10,10 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
+from quorum.archive.lake.chain_elements import Head, Manifest, Plan, digest_of, file_of, read_link
 from quorum.archive.lake.chains import read_partition
-from quorum.archive.lake.kafkarecord import KafkaRecord, table_sha256s
+from quorum.archive.lake.kafka_record import KafkaRecord, table_sha256s
 from quorum.archive.lake.layout import chain_folder, raw_records, raw_table
-from quorum.archive.lake.links import Head, Manifest, Plan, digest_of, file_of, read_link
 from quorum.archive.lake.records import files_of, read_table
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import encode

@@ -17,11 +17,11 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.folders import EVENTS, joined
 from quorum.archive.lake import journal
+from quorum.archive.lake.chain_elements import Manifest
 from quorum.archive.lake.chains import segment_of
 from quorum.archive.lake.columns import envelope, form_of, kind_of, of_whole_events
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed, table_sha256s
+from quorum.archive.lake.kafka_record import KafkaRecord, packed, table_sha256s
 from quorum.archive.lake.layout import (
     NULL_KEY,
     RECORD_COLUMNS,
@@ -38,7 +38,7 @@ from quorum.archive.lake.layout import (
     table_of,
     values_of,
 )
-from quorum.archive.lake.links import Manifest
+from quorum.archive.layout import EVENTS, joined
 from quorum.connectors.store.protocol import Store, get_all
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_read

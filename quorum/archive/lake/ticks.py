@@ -16,10 +16,10 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.columns import Floats, Ints, Mask, faults
-from quorum.archive.folders import SCHEMAS, with_depth
-from quorum.archive.lake.kafkarecord import packed
+from quorum.archive.column_checks import Floats, Ints, Mask, faults
+from quorum.archive.lake.kafka_record import packed
 from quorum.archive.lake.layout import RECORD_COLUMNS
+from quorum.archive.layout import SCHEMAS, with_depth
 from quorum.runtime.jit import Kernel
 from quorum.schemas.base import Event, market_id
 from quorum.schemas.codec import encode

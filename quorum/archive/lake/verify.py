@@ -17,10 +17,10 @@ from pathlib import Path
 
 import msgspec
 
+from quorum.archive.lake.chain_elements import File
 from quorum.archive.lake.chains import Fault, Link, Partition, partitions_of, read_settled
 from quorum.archive.lake.journal import TOPIC as JOURNAL
-from quorum.archive.lake.kafkarecord import table_sha256s
-from quorum.archive.lake.links import File
+from quorum.archive.lake.kafka_record import table_sha256s
 from quorum.archive.lake.records import read_table
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import FileAccess, StoreError

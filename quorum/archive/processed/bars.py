@@ -13,7 +13,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.folders import SCHEMAS
+from quorum.archive.layout import SCHEMAS
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 
 INTERVALS: dict[str, int] = {"1m": NS_PER_MIN, "5m": 5 * NS_PER_MIN, "1h": NS_PER_HOUR}

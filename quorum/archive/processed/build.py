@@ -17,8 +17,8 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.folders import DAY, HOUR, SCHEMAS, encoded, folder_of
 from quorum.archive.lake.layout import hour_of, kind_of_file, read_file
+from quorum.archive.layout import DAY, HOUR, SCHEMAS, encoded, folder_of
 from quorum.archive.processed.bars import INTERVALS, TRADE_COLUMNS, bars_of, is_late
 from quorum.archive.processed.sentiment import SCHEMA, TEXT_COLUMNS, article_text, sentiment_of
 from quorum.connectors.store.protocol import Store

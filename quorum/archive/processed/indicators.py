@@ -13,9 +13,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.archive.folders import DAY, SCHEMAS, encoded
-from quorum.connectors.files.parquet import read_parquet
+from quorum.archive.layout import DAY, SCHEMAS, encoded
 from quorum.archive.processed.bars import INTERVALS
+from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError, StoreError

@@ -23,14 +23,9 @@ import pyarrow.csv as pa_csv
 import pyarrow.json as pa_json
 import pyarrow.parquet as pq
 
-from quorum.archive.folders import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, with_depth
-from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, repeated_texts
-from quorum.connectors.files.unpacking import lines, unpacked
-from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
-from quorum.schemas.codec import decode
-from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
+from quorum.archive.layout import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, with_depth
 from quorum.archive.reader.listing import ALWAYS
-from quorum.archive.reader.rowgroups import (
+from quorum.archive.reader.row_groups import (
     FOOTER_BYTES,
     Part,
     RowFilter,
@@ -41,6 +36,11 @@ from quorum.archive.reader.rowgroups import (
     spans,
     zones,
 )
+from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, repeated_texts
+from quorum.connectors.files.size_limits import lines, unpacked
+from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
+from quorum.schemas.codec import decode
+from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
 
 EVERYTHING = RowFilter(frozenset(), *ALWAYS)
 Content: TypeAlias = Path | pa.BufferReader

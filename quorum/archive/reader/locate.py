@@ -14,14 +14,14 @@ from pathlib import Path
 import pyarrow as pa
 import pyarrow.json as pa_json
 
-from quorum.archive.folders import SCHEMAS, TOPIC_FOLDERS
-from quorum.connectors.files.unpacking import lines, unpacked
+from quorum.archive.layout import SCHEMAS, TOPIC_FOLDERS
+from quorum.archive.reader.files import EVENTS_KIND, OPTIONAL, Place, SourceFile, extent, unreadable
+from quorum.archive.reader.listing import ALWAYS, Times, walk
+from quorum.archive.reader.row_groups import footer
+from quorum.connectors.files.size_limits import lines, unpacked
 from quorum.connectors.store.cache import Mirror
 from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError
-from quorum.archive.reader.files import EVENTS_KIND, OPTIONAL, Place, SourceFile, extent, unreadable
-from quorum.archive.reader.listing import ALWAYS, Times, walk
-from quorum.archive.reader.rowgroups import footer
 
 LAKE = "raw"
 """Folder of a lake that has the layout of an archive."""

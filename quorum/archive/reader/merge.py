@@ -15,8 +15,8 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import BAR, Ints, row_id
-from quorum.schemas.errors import ArchiveError
 from quorum.archive.reader.rows import Rows, concat, in_order, pop_before, series
+from quorum.schemas.errors import ArchiveError
 
 NEIGHBOURHOOD_ROWS = 8192
 """Maximum distance, in rows of one instrument and kind, at which a repeated id is recognized as a duplicate."""

@@ -9,13 +9,13 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
-from quorum.archive.columns import CHECKS, faults
-from quorum.archive.folders import by_value
+from quorum.archive.column_checks import CHECKS, faults
+from quorum.archive.layout import by_value
+from quorum.archive.reader.files import SourceFile, parts
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import FUNDING
-from quorum.archive.reader.files import SourceFile, parts
 
 SERIES = ("series", "funding")
 """Kinds of files that hold series."""

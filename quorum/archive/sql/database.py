@@ -18,11 +18,11 @@ import pyarrow.compute as pc
 import pyarrow.dataset as ds
 from pyarrow import fs
 
-from quorum.connectors.files.plain import check_plain
 from quorum.archive.lake.columns import kind_of
 from quorum.archive.lake.layout import kind_of_file
 from quorum.archive.sql.tables import DAILY, FOLDER_TYPES, HOURLY, TABLES, Table, sql_name
 from quorum.archive.sql.views import FILES, MACROS, lake_views, run_views, sql_literal, view_name
+from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.connectors.store.ranges import RangedFile
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from quorum.archive.folders import EVENTS, SCHEMAS, TOPIC_FOLDERS, with_depth
 from quorum.archive.lake import journal
 from quorum.archive.lake.layout import RECORD_COLUMNS
+from quorum.archive.layout import EVENTS, SCHEMAS, TOPIC_FOLDERS, with_depth
 from quorum.archive.processed.indicators import SCHEMA as INDICATORS
 from quorum.archive.processed.sentiment import SCHEMA as SENTIMENT
 from quorum.schemas.topics import TOPICS

@@ -15,8 +15,8 @@ from typing import Any, cast
 import msgspec
 from msgspec import inspect
 
-from quorum.archive.folders import EVENT_KINDS, SCHEMAS
 from quorum.archive.lake.columns import kind_of
+from quorum.archive.layout import EVENT_KINDS, SCHEMAS
 from quorum.archive.sql.tables import JOURNAL, TABLES, Table, sql_name
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked

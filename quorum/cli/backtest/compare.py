@@ -68,7 +68,7 @@ def compare(
     from quorum.storage.rundir import BOOK
 
     if other is None:
-        from quorum.cli.backtest.gap import compare_with_backtest
+        from quorum.cli.backtest.compare_live import compare_with_backtest
 
         refuse_options(ctx, "a live run alone", *_OF_AN_ENGINE)
         compare_with_backtest(run, archive, code or [], html, as_json)

@@ -53,7 +53,7 @@ def demo(
     Example: quorum demo --days 7 --bar-min 1
     """
     with gc_paused():
-        from quorum.cli.backtest.running import run_replay
+        from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import Settings
         from quorum.replay.synthetic import Scenario, write_archive
         from quorum.storage.book.demo import INSTRUMENT, demo_yaml, with_model
@@ -89,11 +89,11 @@ def demo(
 
 def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     """Confirm any cost, and show the answer to the first question. Exits if the model cannot be reached."""
-    from quorum.replay.cassette.ask import Recording
-    from quorum.replay.cassette.find import Span, estimate_of, missing
+    from quorum.replay.cassette.ask_models import Recording
+    from quorum.replay.cassette.find_questions import Span, estimate_of, missing
     from quorum.replay.cassette.gateway import load_asked
     from quorum.replay.cassette.recorded import is_answer
-    from quorum.reports.measures.answers import in_words
+    from quorum.reports.measures.answer_coverage import in_words
     from quorum.schemas.events.verdicts import VerdictGiven
 
     (name,), known = book.asked, load_asked(cassette)
@@ -118,7 +118,7 @@ def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
 
 def _require_votes(run: Path) -> None:
     """Exit 1 if most questions got no vote, because the result then says nothing about the model."""
-    from quorum.reports.measures.answers import in_words
+    from quorum.reports.measures.answer_coverage import in_words
     from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
     from quorum.storage.log import JOURNAL
     from quorum.storage.rundir import RunDir

@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.options import AsJson, refuse_options
 from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
+from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.reports.pages.attribution import Attribution
-    from quorum.reports.pages.earnings import VoterEarnings
+    from quorum.reports.pages.voter_earnings import VoterEarnings
     from quorum.research.luck.verdict import Verdict
 
 BAR_CHARS = 10
@@ -126,7 +126,7 @@ def _earnings(run: Path, archive: str | None, workers: int, keep: bool) -> Voter
     from quorum.connectors.store.protocol import place_of
     from quorum.display.console import fetch_progress
     from quorum.reports.pages.compare import Finished
-    from quorum.reports.pages.earnings import keep_earnings
+    from quorum.reports.pages.voter_earnings import keep_earnings
     from quorum.research.earnings.shares import earnings_of
 
     finished = Finished.read(run)
@@ -140,7 +140,7 @@ def _earnings(run: Path, archive: str | None, workers: int, keep: bool) -> Voter
 
 def _print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
     """Print each voter's share, bill and net, and where to find the orders behind them."""
-    from quorum.reports.pages.earnings import HEADINGS
+    from quorum.reports.pages.voter_earnings import HEADINGS
     from quorum.storage.rundir import EARNINGS, REPORT
 
     *voters, total = ((each.label, *each.cells()) for each in (*found.rows, found.total))
@@ -154,7 +154,7 @@ def _print_orders(run: Path, voter: str, silent: list[str], archive: str | None,
     from quorum.connectors.store.protocol import place_of
     from quorum.display.console import fetch_progress
     from quorum.reports.pages.compare import Finished
-    from quorum.reports.pages.earnings import ORDER_HEADINGS
+    from quorum.reports.pages.voter_earnings import ORDER_HEADINGS
     from quorum.research.earnings.shares import step_of
 
     finished, replays = Finished.read(run), 2 + bool(silent)

@@ -9,12 +9,12 @@ from loky import cpu_count
 
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
 from quorum.display.formats import measured, short_labels
-from quorum.replay.pool import LocalPool, Pool
+from quorum.replay.process_pool import LocalPool, Pool
 from quorum.research.experiments.experiment import check_periods, count_rows, preview_of, price_sentence
 from quorum.research.experiments.folds import Folds, folds_of
+from quorum.research.experiments.matrix_file import load_plan
 from quorum.research.experiments.outputs import PAGE, run_into, shown_metrics
 from quorum.research.experiments.plan import Plan
-from quorum.research.experiments.reading import load_plan
 from quorum.research.experiments.summary import HOW_RANKED, Summary
 from quorum.schemas.errors import BookError
 
@@ -55,7 +55,7 @@ def run_matrix(
 def pool_of(ray: str | None, workers: int | None) -> Pool:
     """Return a Ray cluster, or processes of this machine."""
     if ray:
-        from quorum.research.experiments.cluster import RayPool
+        from quorum.research.experiments.ray_cluster import RayPool
 
         return RayPool(ray)
     return LocalPool(workers or cpu_count())

@@ -7,13 +7,13 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.cluster import cluster
+from quorum.cli.live_connection import cluster
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
 from quorum.cli.printing import print_json, say
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     from quorum.replay.settings import Settings
@@ -74,7 +74,7 @@ def replay(
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     with gc_paused(is_lasting=True):
-        from quorum.cli.backtest.running import run_replay
+        from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import Settings
         from quorum.storage.book.files import load_book, run_folder
 
@@ -121,7 +121,7 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
 
 def _replay_session(book: Book, settings: Settings, as_json: bool) -> None:
     """Replay a live session from a lake and print the result."""
-    from quorum.cli.backtest.running import print_result
+    from quorum.cli.backtest.replay_summary import print_result
     from quorum.replay.progress import replay_progress
     from quorum.streams.lake.session import Session
     from quorum.streams.shutdown import stop_on_signal

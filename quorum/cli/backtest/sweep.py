@@ -13,10 +13,10 @@ from quorum.cli.printing import emphasize, fail, print_caveats, print_table, say
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import check_not_varied, parse_vary
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
-    from quorum.reports.measures.outcome import Outcome
+    from quorum.reports.measures.sweep_outcomes import Outcome
     from quorum.research.luck.verdict import Verdict
 
 SHOWN = 10
@@ -56,12 +56,12 @@ def sweep(
 
     Example: quorum sweep examples/matrix.yaml
     """
-    from quorum.connectors.files.strictyaml import read_yaml
+    from quorum.connectors.files.strict_yaml import read_yaml
     from quorum.replay.settings import Sources
     from quorum.research.experiments.sweep import settings_of
     from quorum.research.experiments.sweep_runner import PAGE, run_sweep
     from quorum.storage.book.files import build_book, read_settings
-    from quorum.storage.book.reading import reading
+    from quorum.storage.book.read_errors import reading
 
     with reading(file):
         written = read_yaml(file)
@@ -89,9 +89,9 @@ def sweep(
 
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     """Print the verdict, the best settings, the settings without effect, and the failures."""
-    from quorum.cli.backtest.running import figure
+    from quorum.cli.backtest.replay_summary import figure
     from quorum.display.formats import short_labels
-    from quorum.reports.measures.outcome import HOW_RANKED, ranked, sweep_caveats
+    from quorum.reports.measures.sweep_outcomes import HOW_RANKED, ranked, sweep_caveats
 
     best = ranked(outcomes)[:SHOWN]
     labels = short_labels(outcomes[0].setting if outcomes else ())

@@ -8,15 +8,15 @@ from tempfile import TemporaryDirectory
 from msgspec.structs import replace
 
 from quorum.cli.backtest.compare import print_comparison
-from quorum.cli.backtest.running import completed
+from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.printing import print_json, say
-from quorum.runtime.garbage_collection import gc_paused
 from quorum.connectors.files.consent import admit
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.difference.changes import Change, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
 from quorum.reports.pages.compare import Finished
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import named_code, require_checked

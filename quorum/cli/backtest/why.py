@@ -9,17 +9,17 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import live_logs
+from quorum.cli.live_connection import live_logs
 from quorum.cli.options import AsJson, Overrides, refuse_options
 from quorum.cli.printing import say
 from quorum.display.output import printable
 from quorum.schemas.errors import ArchiveError, DivergedError
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
     import msgspec
 
-    from quorum.reports.explain.finding import Finder
+    from quorum.reports.explain.event_search import Finder
 
 _LIKE_AN_ID = re.compile(r"(?=.*\d)[0-9a-f]{4,}")
 _TARGET = typer.Argument(
@@ -105,8 +105,8 @@ def _place(
 ) -> tuple[Finder, list[Path | str]]:
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
-    from quorum.reports.explain.finding import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
-    from quorum.storage.replayed import local_archives
+    from quorum.reports.explain.event_search import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
+    from quorum.storage.replay_inputs import local_archives
     from quorum.storage.rundir import open_run
 
     if (run is not None) + bool(lake) + live != 1:

@@ -7,10 +7,10 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from quorum.cli.cluster import log_of
+from quorum.cli.live_connection import log_of
 from quorum.display.formats import moment
 from quorum.reports.explain.why_not import WhyNot, why_not
-from quorum.reports.timeline.reading import read_timeline
+from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
@@ -41,7 +41,7 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
-    from quorum.cli.backtest.running import completed
+    from quorum.cli.backtest.replay_summary import completed
     from quorum.replay.settings import Settings
     from quorum.storage.book.files import archive_of, load_book
 

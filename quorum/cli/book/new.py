@@ -58,7 +58,7 @@ def new(
     Example: quorum new mine.py --rule rsi_reversion
     """
     from quorum.connectors.files.consent import claiming
-    from quorum.connectors.files.strictyaml import parse_yaml
+    from quorum.connectors.files.strict_yaml import parse_yaml
     from quorum.storage.book.files import build_book
     from quorum.storage.book.fitting import fitted_to
     from quorum.storage.book.starter import book_yaml, shortened, write_book

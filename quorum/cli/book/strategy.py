@@ -9,9 +9,9 @@ from typing import Annotated, Any
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.options import Archive, Overrides
 from quorum.cli.printing import say
+from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError
 
 SYNTHETIC = ("BTC/USD@synthetic", "ETH/USD@synthetic")
@@ -94,11 +94,11 @@ def check(
     """
     from tempfile import TemporaryDirectory
 
-    from quorum.replay.check import check_book, first_events
+    from quorum.replay.rule_check import check_book, first_events
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.schemas.book.model import model_of
     from quorum.storage.book.files import admit_book, archive_of, read_settings
-    from quorum.strategies.confined import confined
+    from quorum.strategies.confined_process import confined
 
     is_alone = file.suffix == ".py"
     if is_alone and (archive or overrides):

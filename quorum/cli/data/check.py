@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from rich.text import Text
 
     from quorum.archive.importers.report import Gaps, Outliers
-    from quorum.archive.inspection.checking import Found, Overlap, SeriesFound
     from quorum.archive.inspection.coverage import Cells, Covered
+    from quorum.archive.inspection.data_faults import Found, Overlap, SeriesFound
 
 MAX_SERIES = 20
 """Above this number of series, those without findings are only counted."""
@@ -60,7 +60,7 @@ def check(
       quorum data check archive --html coverage.html
       quorum data check s3://lake/archive --strict --json
     """
-    from quorum.archive.inspection.checking import check_archive
+    from quorum.archive.inspection.data_faults import check_archive
 
     found = _read(archive, "checking", check_archive)
     if html is not None:

@@ -11,7 +11,7 @@ from quorum.connectors.documents.library import Library
 from quorum.display.console import counted_progress
 from quorum.display.formats import moment
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.documents import screened
+from quorum.storage.document_screening import screened
 
 LIBRARY = "documents.sqlite"
 

@@ -13,11 +13,11 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.printing import interruptible, print_table, tell
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.span import parse_time
+from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
+    from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.backfill.run import Outcome, Progress
-    from quorum.archive.backfill.state import BackfillRequest
     from quorum.connectors.store.protocol import Store
 
 SETTLED_MIN = 1
@@ -66,7 +66,7 @@ def download(
     Every trade of a day:
       quorum data download trades --exchange kraken --symbol BTC/USD --since 2026-03-01 --until 2026-03-02
     """
-    from quorum.archive.backfill.state import BackfillRequest
+    from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.importers.settings import check_instrument, parse_interval
     from quorum.schemas.base import NS_PER_MIN
 
@@ -108,8 +108,8 @@ def _download_market(request: BackfillRequest, into: str) -> None:
 
 
 def _download_stock(source: str, symbol: str, span_ns: tuple[int, int], into: Path, instrument: str) -> None:
-    from quorum.cli.data.importing import import_
     from quorum.archive.backfill.stocks import fetch_stock, write_stock
+    from quorum.cli.data.importing import import_
 
     stock = fetch_stock(source, symbol.upper(), *(datetime.fromtimestamp(at / 1e9, UTC) for at in span_ns))
     name = instrument or f"{symbol.upper()}/{stock.currency}@{source}"
@@ -119,8 +119,8 @@ def _download_stock(source: str, symbol: str, span_ns: tuple[int, int], into: Pa
 
 
 async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> Outcome:
+    from quorum.archive.backfill.exchange_history import Venue, connect
     from quorum.archive.backfill.run import backfill
-    from quorum.archive.backfill.venue import Venue, connect
 
     async with Venue(connect(request.exchange), request.symbol) as venue:
         return await backfill(venue, store, request, progress)

@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Annotated, Literal, cast
 import msgspec
 import typer
 
-from quorum.display import formats
 from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
+from quorum.display import formats
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_LEVELS
-from quorum.storage.span import parse_time
+from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.archive.importers.report import Report
@@ -218,7 +218,7 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
 
 def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
     """Yield a warning for each imported instrument that now has bars of several lengths in the archive."""
-    from quorum.archive.importers.earlier import PreviousImports
+    from quorum.archive.importers.previous_imports import PreviousImports
 
     keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}
     if keys:

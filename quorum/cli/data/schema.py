@@ -15,9 +15,9 @@ from typing import Annotated
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import fail, print_columns, say
+from quorum.display.choices import one_of
 from quorum.display.output import json_text
 from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError
 

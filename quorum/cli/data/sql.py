@@ -8,8 +8,8 @@ from typing import Annotated, Literal
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.printing import interruptible, print_columns
+from quorum.display.choices import one_of
 from quorum.schemas.errors import QueryError
 
 
@@ -34,7 +34,7 @@ def sql(
 
     Example: quorum data sql --query slippage --run runs/btc
     """
-    from quorum.archive.sql.builtin import QUERIES
+    from quorum.archive.sql.named_queries import QUERIES
 
     if query == "list":
         print_columns((name, each.about) for name, each in QUERIES.items())
@@ -47,8 +47,8 @@ def sql(
         raise QueryError("choose what to query: set either --lake or --run")
     if form == "parquet" and out is None:
         raise QueryError("Parquet needs an output file; add --out FILE")
-    from quorum.cli.data.rows import write
     from quorum.archive.sql.database import lake_database, run_database
+    from quorum.cli.data.query_output import write
     from quorum.connectors.store.opening import open_store
 
     text = sys.stdin.read() if statement == "-" else statement

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import command_of, is_kafka_chosen, log_of, money, running_book, running_desk, send
+from quorum.cli.live_connection import command_of, is_kafka_chosen, log_of, money, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say, tell
 from quorum.display.output import data_output
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
     from quorum.schemas.events.control import Command
-    from quorum.streams.eventlog import EventLog
+    from quorum.streams.event_log import EventLog
     from quorum.streams.journal.registry import Registry
     from quorum.streams.ops.changes import Start
 
@@ -54,8 +54,8 @@ def apply(
     from quorum.storage.book.files import load_book, trust_books
     from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
+    from quorum.streams.ops.change_preview import changed_limits
     from quorum.streams.ops.changes import change_request
-    from quorum.streams.ops.effects import changed_limits
 
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
@@ -232,8 +232,8 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     `lost` names those that were recovered. Sends nothing. Raises BookError if one of them cannot be applied.
     """
     from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.hosting.admission import check_admissible
-    from quorum.streams.ops.effects import effects
+    from quorum.streams.hosting.book_conflicts import check_admissible
+    from quorum.streams.ops.change_preview import effects
 
     check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())
     running = {book.name: book for book in registry.books}

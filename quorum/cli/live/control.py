@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.cluster import command_of, send
+from quorum.cli.live_connection import command_of, send
 from quorum.cli.options import (
     BookName,
     BookOrRun,

@@ -17,7 +17,7 @@ from quorum.cli.printing import say, tell
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.hosting.service import Service
-    from quorum.streams.moving import Move
+    from quorum.streams.move_to_kafka import Move
     from quorum.streams.ops import changes
 
 Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
@@ -87,7 +87,7 @@ def live(
 
     Example: quorum live btc.yaml --move --feeds implied --serve
     """
-    from quorum.cli.live.parts import add_feeds, add_page
+    from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.hosting.service import Service
     from quorum.streams.live import ROLES
@@ -151,7 +151,7 @@ def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> N
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from quorum.cli.live.books import confirm_changes, edits_of
     from quorum.storage.book.files import trust_books
-    from quorum.streams.ops.operators import signed
+    from quorum.streams.ops.command_signing import signed
 
     event_log, registry = service.event_log, service.registry
     running = {book.name for book in registry.books}

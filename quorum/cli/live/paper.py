@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import is_kafka_chosen
 from quorum.cli.live.books import changes_of, confirm_changes, edits_of
-from quorum.cli.live.executing import AccountOptions, confirmed_keys
 from quorum.cli.live.live import Alerts, History
+from quorum.cli.live.real_executor import AccountOptions, confirmed_keys
+from quorum.cli.live_connection import is_kafka_chosen
 from quorum.cli.options import Overrides, Yes, refuse_options
 from quorum.cli.printing import say, tell
 from quorum.cli.venue.options import CannotWithdraw, Confirm
@@ -65,8 +65,8 @@ def paper(
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
     _require_extra()
-    from quorum.cli.live.parts import add_feeds, add_page
-    from quorum.cli.live.terminal import Terminal
+    from quorum.cli.live.optional_parts import add_feeds, add_page
+    from quorum.cli.live.paper_dashboard import Terminal
     from quorum.storage.book.files import load_book, trust_books
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.supervision import tune_interpreter

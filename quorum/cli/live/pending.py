@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.cluster import command_of, log_of, running_book
+from quorum.cli.live_connection import command_of, log_of, running_book
 from quorum.cli.printing import print_json, say
 from quorum.display.formats import moment
 from quorum.display.output import printable
@@ -23,7 +23,7 @@ from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.streams.journal.registry import loaded_registry
-from quorum.streams.ops.bookview import BookView, trade_of
+from quorum.streams.ops.book_view import BookView, trade_of
 
 if TYPE_CHECKING:
     from quorum.cli.lessons import History

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import watched_logs
+from quorum.cli.live_connection import watched_logs
 from quorum.cli.printing import print_json
 from quorum.schemas.errors import KafkaError
 

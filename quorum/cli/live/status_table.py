@@ -9,7 +9,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from quorum.cli.cluster import money
+from quorum.cli.live_connection import money
 from quorum.display.formats import moment
 from quorum.display.output import printable
 from quorum.reports.state import WorkingOrder
@@ -18,7 +18,7 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.journal.registry import LOST_SETTINGS
-from quorum.streams.ops.bookview import OLD_NS, BookView
+from quorum.streams.ops.book_view import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import age_text, breakers_of, reason_of
 

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.display.choices import one_of
-from quorum.cli.asking import print_estimate
+from quorum.cli.model_spending import print_estimate
 from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, pairs
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_json, print_table, say, tell
+from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError
-from quorum.storage.span import parse_time
+from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.reports.pages.arena import Leaderboard
@@ -53,7 +53,7 @@ def arena(
     from quorum.cli.backtest.matrix import pool_of
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
-    from quorum.research.arena.field import PROTOCOLS, Entries, field_of
+    from quorum.research.arena.entrants import PROTOCOLS, Entries, field_of
 
     cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
@@ -80,7 +80,7 @@ def arena(
 
 
 def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
-    from quorum.replay.cassette.find import asked_outside
+    from quorum.replay.cassette.find_questions import asked_outside
 
     dates = pairs("--cutoff", options, "MODEL=DATE").items()
     return {

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.printing import print_json, print_table, say
+from quorum.display.choices import one_of
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.display.choices import one_of
-from quorum.cli.asking import caps_of
+from quorum.cli.model_spending import caps_of
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_candidates, print_version, print_versions
 from quorum.cli.options import AsJson, Overrides, refuse_options
 from quorum.cli.printing import confirm, fail, print_columns, say
+from quorum.display.choices import one_of
 from quorum.display.output import dollars
 from quorum.schemas.errors import BookError, QuorumError
 

@@ -9,7 +9,7 @@ import typer
 
 from quorum.cli.printing import print_columns, say
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.span import parse_time
+from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.reports.dataset import Manifest

@@ -8,12 +8,12 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.asking import print_estimate
+from quorum.cli.model_spending import print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start
 from quorum.cli.printing import fail, say, tell
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.errors import BookError
-from quorum.storage.span import parse_span
+from quorum.storage.time_span import parse_span
 
 
 def record(
@@ -36,13 +36,13 @@ def record(
 
     Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
+    from quorum.archive.reader.archive import open_archive
     from quorum.replay.cassette.batches import submitted
-    from quorum.replay.cassette.find import Span, asked_outside, record_span, unanswered, unusable
-    from quorum.replay.cassette.find import estimate as estimated
+    from quorum.replay.cassette.find_questions import Span, asked_outside, record_span, unanswered, unusable
+    from quorum.replay.cassette.find_questions import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
     from quorum.reports.measures.caveats import of_text_keys
-    from quorum.archive.reader.sources import open_archive
     from quorum.storage.book.files import archive_of, load_book
 
     read = load_book(book, overrides, archive)

@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import command_of, running_desk, send
+from quorum.cli.live_connection import command_of, running_desk, send
 from quorum.cli.options import BookName, Operator, Reason, Wait, is_path
 from quorum.cli.printing import print_columns, print_json, say
 from quorum.schemas.errors import QuorumError

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import cluster
+from quorum.cli.live_connection import cluster
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import confirm, fail, say
 

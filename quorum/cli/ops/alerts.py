@@ -8,9 +8,9 @@ from typing import Annotated, get_args
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import fail, print_table, say
+from quorum.display.choices import one_of
 from quorum.schemas.errors import QuorumError
 
 

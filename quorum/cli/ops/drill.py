@@ -8,9 +8,9 @@ from typing import Annotated
 
 import typer
 
-from quorum.display.choices import one_of
-from quorum.cli.cluster import cluster
+from quorum.cli.live_connection import cluster
 from quorum.cli.printing import fail, print_columns, say
+from quorum.display.choices import one_of
 from quorum.drills import DRILL_ADDRESS
 from quorum.schemas.errors import QuorumError
 

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.cluster import cluster, is_kafka_chosen
+from quorum.cli.live_connection import cluster, is_kafka_chosen
 from quorum.cli.options import pairs, refuse_options
 from quorum.cli.printing import fail, interruptible, print_table, say, tell
 from quorum.schemas.errors import QuorumError, StoreError
-from quorum.storage.span import parse_time
+from quorum.storage.time_span import parse_time
 
 if TYPE_CHECKING:
     from quorum.archive.lake.chains import Partition
@@ -192,7 +192,7 @@ def build(
     from quorum.archive.processed.indicators import build_indicators
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import Console
-    from quorum.strategies.columns import IndicatorColumns
+    from quorum.strategies.indicator_columns import IndicatorColumns
 
     first, last = (_day(text) if text else None for text in (start, end))
     left = "finished days have their bars, but may lack indicators"

@@ -10,9 +10,9 @@ from typing import Annotated
 
 import typer
 
-from quorum.display.choices import one_of
 from quorum.cli.options import SERVE_URL, Operator, refuse_options
 from quorum.cli.printing import say
+from quorum.display.choices import one_of
 from quorum.schemas.errors import QuorumError
 
 NAME = typer.Argument(metavar="[NAME]", help="Who holds it; recorded in the log with each command.")
@@ -74,7 +74,7 @@ def key(operator: Operator = "") -> None:
 
     Example: quorum ops key --operator ann
     """
-    from quorum.streams.ops.operators import public_key
+    from quorum.streams.ops.command_signing import public_key
 
     who = operator or getpass.getuser()
     line = f"  {who}: {public_key(who)}\n"

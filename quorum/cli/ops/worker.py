@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.display.choices import one_of
-from quorum.cli.live.executing import AccountOptions, execute
 from quorum.cli.live.live import Every, Host, Lake, Name, Port, Processes, Start
+from quorum.cli.live.real_executor import AccountOptions, execute
 from quorum.cli.options import Overrides, amount, refuse_options
 from quorum.cli.printing import say
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
+from quorum.display.choices import one_of
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def worker(
 
 
 def _feed_book(service: Service, book: Book, feeds: Path | None) -> None:
-    from quorum.cli.live.parts import add_feeds
+    from quorum.cli.live.optional_parts import add_feeds
 
     service.connect()
     add_feeds(service, [book], feeds)

@@ -24,7 +24,7 @@ def list_venues() -> None:
 
     Example: quorum venue list
     """
-    from quorum.connectors.venues.opening import ADAPTERS
+    from quorum.connectors.venues.adapter_choice import ADAPTERS
 
     rows = [("venue", "markets", "stops", "testnet", "evidence from outside")]
     for (kind, exchange), each in ADAPTERS.items():
@@ -52,10 +52,10 @@ def certify(
 
     from msgspec import json, structs
 
+    from quorum.connectors.venues.adapter_choice import instruments_at, open_venue
     from quorum.connectors.venues.credentials import credentials_of
-    from quorum.connectors.venues.opening import instruments_at, open_venue
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.executing import require_safe
+    from quorum.streams.executor.live_executor import require_safe
     from quorum.testkit.certify import Checklist, Recorded
 
     book = inspect_book(path, overrides)

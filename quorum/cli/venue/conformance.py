@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import cluster
+from quorum.cli.live_connection import cluster
 from quorum.cli.options import AsJson, Overrides, amount, refuse_options
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 from quorum.display.output import printable

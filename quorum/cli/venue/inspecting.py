@@ -8,7 +8,7 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import log_of
+from quorum.cli.live_connection import log_of
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import CannotWithdraw, Url, VenueName, chosen
@@ -43,10 +43,10 @@ def check(
 
     Example: quorum venue check --reconcile real.yaml
     """
+    from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
-    from quorum.connectors.venues.opening import open_venue
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.checks import check_account
+    from quorum.streams.executor.account_checks import check_account
 
     if reconcile:
         refuse_options(ctx, "--reconcile", "cannot_withdraw")
@@ -63,10 +63,10 @@ def check(
 
 
 def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: Overrides) -> None:
+    from quorum.connectors.venues.adapter_choice import open_venue
     from quorum.connectors.venues.credentials import credentials_of
-    from quorum.connectors.venues.opening import open_venue
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.checks import disagreement, reconciliation
+    from quorum.streams.executor.account_checks import disagreement, reconciliation
     from quorum.streams.journal.registry import loaded_registry
 
     from_file = inspect_book(Path(which), overrides) if "." in which else None

@@ -14,10 +14,12 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.voting.prompt import digest_of
+from quorum.archive.reader.archive import Archive
+from quorum.archive.reader.locate import find_files
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
+from quorum.reports.explain.event_search import Finder, Span, id_prefix_mark, mark_of
 from quorum.reports.explain.evidence import Answer, Signal
-from quorum.reports.explain.finding import Finder, Span, id_prefix_mark, mark_of
 from quorum.schemas.base import NS_PER_DAY, E, Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import ArchiveError
@@ -38,8 +40,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.archive.reader.locate import find_files
-from quorum.archive.reader.sources import Archive
 
 LISTED = 5
 """Maximum number of ids in a message."""

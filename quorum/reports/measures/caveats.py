@@ -11,18 +11,18 @@ from typing import Any
 
 import msgspec
 
-from quorum.display import formats
+from quorum.archive.reader.archive import Archive
 from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
+from quorum.display import formats
 from quorum.reports.explain.describe import setting_of
-from quorum.reports.measures.answers import Coverage, in_words
+from quorum.reports.measures.answer_coverage import Coverage, in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
-from quorum.reports.measures.marks import Marks
-from quorum.reports.measures.watch import TradingWatch
+from quorum.reports.measures.equity_marks import Marks
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
-from quorum.archive.reader.sources import Archive
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
 WARM_UP_SHARE = 0.05

@@ -15,7 +15,7 @@ from quorum.agents.common.frame import Floats
 from quorum.agents.common.regime import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES, profit_factor, timeframe_index
 from quorum.reports.measures.calibration import DIGITS, Calibration, calibration_of
-from quorum.reports.measures.intervals import effective_size, wilson
+from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 from quorum.storage.spool import Column

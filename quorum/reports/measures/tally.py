@@ -19,10 +19,10 @@ from quorum.agents.common.money import CONTEXT
 from quorum.reports.explain.evidence import LINKS, Reason
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.decisions import Decisions
-from quorum.reports.measures.marks import Marking
+from quorum.reports.measures.equity_marks import Marking
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.trades import Bookings, Trading
-from quorum.reports.measures.watch import TradingWatch
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.display import formats
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
+from quorum.display import formats
 from quorum.reports.measures.curves import total_return
-from quorum.reports.measures.watch import Holdings, TradingWatch
+from quorum.reports.measures.trading_watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.currencies import money_of

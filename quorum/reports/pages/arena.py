@@ -8,10 +8,10 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.formats import NOTHING, number
 from quorum.display.output import json_text
-from quorum.reports.pages.page import write_page
+from quorum.reports.pages.run_report import write_page
 from quorum.storage.study import Study, StudyRow
 
 RESULT, PAGE = "arena.json", "arena.html"

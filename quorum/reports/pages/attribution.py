@@ -18,7 +18,7 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
 from quorum.agents.common.snapshot import NEVER
-from quorum.reports.cents import in_cents
+from quorum.reports.cent_rounding import in_cents
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.trades import NO_VOTE, NOT_LOGGED, RoundTrip
 from quorum.reports.pages.results import Results

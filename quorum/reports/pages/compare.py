@@ -13,7 +13,7 @@ from quorum.agents.common.changes import differences
 from quorum.agents.common.money import CONTEXT
 from quorum.display.formats import parse_iso
 from quorum.reports.explain.evidence import shorten
-from quorum.reports.measures.answers import Coverage
+from quorum.reports.measures.answer_coverage import Coverage
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book

@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 
 from quorum.archive.inspection.coverage import Cells, Covered, cells, rows_in, series_name, shares
-from quorum.reports.pages.page import write_page
+from quorum.reports.pages.run_report import write_page
 
 MAX_CELLS = 4_000
 """Maximum number of cells per line: ten years of days."""

@@ -12,7 +12,7 @@ from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.search import Case
 from quorum.agents.memory.status import LESSON_EVENTS, Lesson, lessons_in
 from quorum.display.formats import day, percent
-from quorum.reports.measures.intervals import wilson
+from quorum.reports.measures.confidence_intervals import wilson
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import known_conditions, name_of
 from quorum.schemas.events.lessons import LessonProposed, Sample

@@ -15,12 +15,12 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
-from quorum.reports.measures.prices import FirstCandles
+from quorum.reports.measures.price_samples import FirstCandles
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.attribution import Parts
-from quorum.reports.pages.page import write_report
 from quorum.reports.pages.preview import write_preview
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
+from quorum.reports.pages.run_report import write_report
 from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, numbered_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, Rebalances
 from quorum.schemas.codec import encode

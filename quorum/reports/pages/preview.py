@@ -8,7 +8,7 @@ import msgspec
 import numpy as np
 
 from quorum.reports.candles import Shares, candle_of, joined
-from quorum.reports.measures.prices import FirstCandles
+from quorum.reports.measures.price_samples import FirstCandles
 from quorum.reports.measures.trades import Change
 from quorum.reports.pages.chart import Chart, Marker, equity_of, interval_for, markers_of
 from quorum.reports.pages.figures import figures_of

@@ -12,13 +12,13 @@ from quorum.display.formats import iso, parse_iso
 from quorum.reports.measures import caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
-from quorum.reports.measures.marks import Marks, Priced, curve_of
+from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, Trading
+from quorum.reports.measures.trading_watch import Actions, Derivatives, Stop, TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
-from quorum.reports.measures.watch import Actions, Derivatives, Stop, TradingWatch
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -26,7 +26,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.log import JOURNAL, LogMode, NoLog
 from quorum.storage.rundir import Prices, RunDir
-from quorum.storage.trials import Trial, trial_of
+from quorum.storage.trial_log import Trial, trial_of
 
 Values = dict[str, float | None]
 NO_EVENT = "the run read no events, so there is nothing to report"

@@ -15,7 +15,7 @@ from typing import Any
 import pyarrow as pa
 
 from quorum.reports.measures.metrics import CURVE_METRICS
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.figures import Trace, scatter
 from quorum.reports.pages.tables import AMOUNT, COUNT, TEXT, Columns
 from quorum.schemas.book.parse import Scalar

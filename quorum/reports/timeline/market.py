@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
-from quorum.runtime.thread_priority import give_way
 from quorum.reports.candles import Candles, Shares, candle_of, joined
+from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)

@@ -19,12 +19,12 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
-from quorum.runtime.thread_priority import give_way
 from quorum.reports.candles import Curve
 from quorum.reports.projection import Projection
 from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.valuation import Valuation, decoded_book
+from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S, E, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
@@ -45,7 +45,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
 if TYPE_CHECKING:
-    from quorum.reports.timeline.shelf import Shelf
+    from quorum.reports.timeline.spilled_events import Shelf
 
 CHECKPOINT_EVENTS = 256
 """Number of events between checkpoints, and so the most that `state_at` applies."""

@@ -1,1 +1,1 @@
-"""The arena: models, prompts and agents on the same data, beside baselines. `research.experiments` runs the backtests."""
+"""The arena: models, prompts and agents on the same data, beside baselines. It runs as an experiment."""

@@ -11,28 +11,28 @@ from pathlib import Path
 
 from msgspec.structs import asdict, replace
 
+from quorum.archive.reader.files import Place
 from quorum.display.formats import day
-from quorum.replay.cassette.find import Estimate, Span, asked_outside, estimate, estimate_of
+from quorum.replay.cassette.find_questions import Estimate, Span, asked_outside, estimate, estimate_of
 from quorum.replay.cassette.gateway import load_asked
-from quorum.replay.pool import Pool
-from quorum.reports.measures.outcome import sweep_caveats
+from quorum.replay.process_pool import Pool
+from quorum.reports.measures.sweep_outcomes import sweep_caveats
 from quorum.reports.pages.arena import Leaderboard
-from quorum.research.arena.field import COIN, HOLD, Field
+from quorum.research.arena.entrants import COIN, HOLD, Field
 from quorum.research.arena.standings import MEMORY, Results, conclusions, median_sample, standings_of
-from quorum.research.experiments.asking import Asker, left_to_ask
 from quorum.research.experiments.experiment import Preview, check_periods
+from quorum.research.experiments.model_answers import Asker, left_to_ask
 from quorum.research.experiments.outputs import line_of
 from quorum.research.experiments.plan import drawn
+from quorum.research.experiments.result_store import Store
 from quorum.research.experiments.runner import Runner, progress
-from quorum.research.experiments.store import Store
-from quorum.research.recall.arms import MIN_CASES, Design, Plan, plan_of, read_history
 from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclude, measure, votes_of
+from quorum.research.recall.question_variants import MIN_CASES, Design, Plan, plan_of, read_history
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.archive.reader.files import Place
-from quorum.storage.trials import count_trials, record_trials
+from quorum.storage.trial_log import count_trials, record_trials
 
 DAYS_PER_QUESTION = 0.3
 """Number of closed-book days in a memory test, for each of its questions."""

@@ -8,10 +8,10 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.reports.measures.curves import returns_per_year
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.arena import Standing
-from quorum.research.arena import evidence
-from quorum.research.arena.field import COIN, HOLD
+from quorum.research.arena import significance
+from quorum.research.arena.entrants import COIN, HOLD
 from quorum.research.luck.verdict import LEVEL, judge
 from quorum.schemas.events.verdicts import NOTHING
 
@@ -34,16 +34,16 @@ def standings_of(results: Results, trials: int, periods_per_year: int) -> list[S
     """Measure the entrants, the highest return first."""
     returns = [np.array([each.returns for each in samples]) for samples in results.values()]
     standings = []
-    for (name, samples), own, ranks in zip(results.items(), returns, evidence.rank_ranges(returns), strict=True):
-        votes = evidence.columns([each.votes.days for each in samples])
+    for (name, samples), own, ranks in zip(results.items(), returns, significance.rank_ranges(returns), strict=True):
+        votes = significance.columns([each.votes.days for each in samples])
         standing = Standing(
             name=name,
             is_baseline=name in (COIN, HOLD),
             ranks=ranks,
-            return_pct=evidence.total_return(own),
-            drawdown_pct=evidence.drawdown(own),
+            return_pct=significance.total_return(own),
+            drawdown_pct=significance.drawdown(own),
             sample_returns_pct=np.round(100 * (np.prod(1 + own, axis=1) - 1), 4).tolist(),
-            accuracy_pct=evidence.share(
+            accuracy_pct=significance.share(
                 *map(votes.__getitem__, ("rose", "moved") if name == HOLD else ("right", "staked"))
             ),
         )
@@ -56,7 +56,7 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
     run, votes = median_sample(samples), [each.votes for each in samples]
     yearly = returns_per_year(run.days, periods_per_year)
     luck = judge(np.array(run.returns)[:, None], 0, trials, yearly, np.array(run.market), trades=run.trades)
-    chance = evidence.votes_p_value(evidence.columns([each.days for each in votes]), trials)
+    chance = significance.votes_p_value(significance.columns([each.days for each in votes]), trials)
     shown = SKILL if luck.finding == "skill" else PREDICTS
     return replace(
         standing,
@@ -78,6 +78,6 @@ def conclusions(standings: Sequence[Standing]) -> Iterator[str]:
         if names := [each.name for each in standings if each.finding == finding]:
             yield sentence.format(", ".join(names))
     if findings == {UNKNOWN}:
-        yield f"Telling skill from luck takes votes on at least {evidence.MIN_DAYS} days."
+        yield f"Telling skill from luck takes votes on at least {significance.MIN_DAYS} days."
     elif not findings & _SENTENCES.keys():
         yield "No entrant has shown that it predicts better than chance."

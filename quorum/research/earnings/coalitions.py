@@ -23,17 +23,18 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import CENT, COST_STEP, add, divide, exact, multiply, plain, quantize, subtract, total
 from quorum.agents.voting.screen import ends_question
+from quorum.archive.reader.files import Place
 from quorum.display.formats import moment
 from quorum.replay.backtest import backtest
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
-from quorum.replay.cassette.shared import SharedGateway
+from quorum.replay.cassette.sweep_verdicts import SharedGateway
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.whatif import same_inputs
-from quorum.replay.pool import DIED
-from quorum.research.experiments.sweep import SharedData, replay_each
-from quorum.reports.measures.watch import TradingWatch
+from quorum.replay.process_pool import DIED
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.earnings import ChangedOrder, Filled
+from quorum.reports.pages.voter_earnings import ChangedOrder, Filled
+from quorum.research.experiments.sweep import SharedData, replay_each
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -41,7 +42,6 @@ from quorum.schemas.errors import BookError, DivergedError, QuorumError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.archive.reader.files import Place
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import EARNINGS, RunDir
 

@@ -18,10 +18,11 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.money import CENT, ZERO, quantize, subtract, total
+from quorum.archive.reader.files import Place
 from quorum.display.choices import one_of
-from quorum.reports.cents import in_cents
+from quorum.reports.cent_rounding import in_cents
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings
+from quorum.reports.pages.voter_earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings
 from quorum.research.bootstrap import sum_interval
 from quorum.research.earnings.coalitions import NOBODY, Played, Silent, changed_orders, replay_coalitions
 from quorum.research.luck.choice import hindsight_caveats
@@ -29,7 +30,6 @@ from quorum.research.luck.verdict import MIN_TRADES
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.errors import BookError
-from quorum.archive.reader.files import Place
 
 MAX_VOTERS = 10
 ORDERS_LISTED = 2_400

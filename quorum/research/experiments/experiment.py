@@ -17,20 +17,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.archive.reader.archive import NoMarketDataError, open_archive
 from quorum.display.formats import moment
-from quorum.replay.cassette.find import Estimate, Span, estimate
-from quorum.research.experiments.sweep import archive_settings
-from quorum.reports.measures.outcome import Outcome
-from quorum.research.experiments.asking import asks, questions
+from quorum.replay.cassette.find_questions import Estimate, Span, estimate
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.folds import Folds, Holdout
+from quorum.research.experiments.model_answers import asks, questions
 from quorum.research.experiments.plan import Candidate, Plan, Window, drawn
 from quorum.research.experiments.runner import Runner
 from quorum.research.experiments.scoring import Score, ranked, score, winner
+from quorum.research.experiments.sweep import archive_settings
 from quorum.research.experiments.worker import failure
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.archive.reader.sources import NoMarketDataError, open_archive
-from quorum.storage.trials import record_trials
+from quorum.storage.trial_log import record_trials
 
 
 class Findings(NamedTuple):

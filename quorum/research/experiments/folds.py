@@ -18,11 +18,11 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.common.frame import Ints
+from quorum.archive.reader.archive import NoMarketDataError, open_archive
+from quorum.research.experiments.matrix_schema import WalkForward
 from quorum.research.experiments.plan import BookFile, Plan, Window
-from quorum.research.experiments.spec import WalkForward
 from quorum.research.splits import Leg, Split, combinatorial_paths, combinatorial_splits, walk_forward
 from quorum.schemas.base import NS_PER_DAY
-from quorum.archive.reader.sources import NoMarketDataError, open_archive
 
 
 class Holdout(NamedTuple):

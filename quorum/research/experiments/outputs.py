@@ -13,24 +13,24 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.formats import day
-from quorum.replay.pool import Pool
+from quorum.replay.process_pool import Pool
 from quorum.reports.measures.metrics import METRICS, Metric
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.figures import Trace, scatter
-from quorum.reports.pages.page import write_page
+from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns
 from quorum.reports.pages.tables import COUNT, TIME, arrow_table
-from quorum.research.luck.choice import write_choice
-from quorum.research.experiments.asking import Asker
 from quorum.research.experiments.experiment import Findings, count_rows, run_experiment
 from quorum.research.experiments.folds import Folds
+from quorum.research.experiments.model_answers import Asker
 from quorum.research.experiments.plan import SEEDED, Plan, Row
+from quorum.research.experiments.result_store import Store
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import DRAWDOWN, winner
-from quorum.research.experiments.store import Store
 from quorum.research.experiments.summary import HOW_RANKED, Summary, choice_of, summarize
+from quorum.research.luck.choice import write_choice
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
 from quorum.storage.study import Study, StudyRow

@@ -14,12 +14,12 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.archive.reader.files import Place
+from quorum.reports.measures.sweep_outcomes import Setting
+from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.sweep import Build
-from quorum.reports.measures.outcome import Setting
-from quorum.research.experiments.spec import Matrix
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar, with_values
-from quorum.archive.reader.files import Place
 
 SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 """Settings of the simulated exchange that a seed varies."""

@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
 from quorum.display.console import Bar
-from quorum.replay.cassette.find import Span, asked_outside
-from quorum.replay.pool import DIED, Pool
+from quorum.replay.cassette.find_questions import Span, asked_outside
+from quorum.replay.process_pool import DIED, Pool
 from quorum.replay.settings import Sources
-from quorum.research.experiments.sweep import archive_settings
-from quorum.reports.measures.outcome import Outcome
-from quorum.research.experiments.asking import Asker, asks
+from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.research.experiments.model_answers import Asker, asks
 from quorum.research.experiments.plan import Candidate, Plan, Row, drawn
-from quorum.research.experiments.store import Store
+from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.sweep import archive_settings
 from quorum.research.experiments.worker import Job, backtest, cassette_history, code_digest, data_digest, failure
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode

@@ -10,9 +10,9 @@ import numpy as np
 
 from quorum.reports.measures.curves import Curve, returns_per_year
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.research.experiments.matrix_schema import RankBy
 from quorum.research.experiments.plan import Candidate
-from quorum.research.experiments.spec import RankBy
 from quorum.schemas.base import NS_PER_DAY
 
 Metrics = dict[str, float | None]

@@ -11,8 +11,8 @@ from math import inf
 
 import optuna
 
+from quorum.research.experiments.matrix_schema import Range, Search
 from quorum.research.experiments.plan import Candidate
-from quorum.research.experiments.spec import Range, Search
 from quorum.schemas.book.parse import Scalar
 
 BATCH = 8

@@ -1,8 +1,8 @@
 """Runs one book over one archive with many settings. Shared work is done once.
 
-Each worker process decodes the archive once. Settings share the answers to their questions (`replay.cassette.shared`)
-and the indicators of their rule (`strategies.shared`). Each outcome equals that of `quorum replay` with the same book.
-Plain books take `research.experiments.sweep_shortcut`, and the core then repeats the best of them.
+Each worker process decodes the archive once. Settings share the answers to their questions and the indicators of their
+rule. Each outcome equals that of `quorum replay` with the same book. Plain books take `sweep_shortcut.py`, and the core
+then repeats the best of them.
 """
 
 from __future__ import annotations
@@ -19,28 +19,30 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.runtime import jit
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.voting.prompt import instruction_of
-from quorum.runtime.garbage_collection import gc_paused
+from quorum.archive.reader.archive import archived_inputs, open_archive
+from quorum.archive.reader.series import may_read_series
 from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.cassette.shared import SharedAnswers
-from quorum.replay.past import Past
-from quorum.replay.pool import DIED, Result, Task, run_in_order
+from quorum.replay.cassette.sweep_verdicts import SharedAnswers
+from quorum.replay.process_pool import DIED, Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
-from quorum.research.experiments.sweep_shortcut import Shortcut, is_plain
+from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveats import of_fallback
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on, total_return
-from quorum.reports.measures.marks import Priced, curve_of, marked_equity
+from quorum.reports.measures.equity_marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
-from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch, ranked
-from quorum.reports.measures.prices import PriceSampler, price_times
+from quorum.reports.measures.price_samples import PriceSampler, price_times
+from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch, ranked
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
-from quorum.reports.measures.watch import TradingWatch
+from quorum.research.experiments.sweep_shortcut import Shortcut, is_plain
+from quorum.runtime import jit
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.costs import Fees
@@ -52,11 +54,9 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import NOTHING
-from quorum.archive.reader.series import may_read_series
-from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.rundir import Prices
-from quorum.storage.trials import trial_of
-from quorum.strategies.shared import SharedIndicators
+from quorum.storage.trial_log import trial_of
+from quorum.strategies.shared_indicators import SharedIndicators
 
 MAX_SETTINGS = 100_000
 CHECKED = 3
@@ -173,8 +173,8 @@ def ask_models(
     errors of `record_span`, and QuorumError if a question stays unanswered, because runs that miss some answers cannot
     be compared.
     """
-    from quorum.replay.cassette.ask import recorded_run  # noqa: PLC0415 - imports model clients
-    from quorum.replay.cassette.find import Span, check_answered, record_span  # noqa: PLC0415 - imports model clients
+    from quorum.replay.cassette.ask_models import recorded_run  # noqa: PLC0415 - imports model clients
+    from quorum.replay.cassette.find_questions import Span, check_answered, record_span  # noqa: PLC0415 - imports model clients
 
     books = [book_with(data, setting, build) for setting in settings]
     asking = [book for book in books if book.on_unrecorded == "ask" and parameters_of(book)]

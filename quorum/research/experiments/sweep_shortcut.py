@@ -27,14 +27,14 @@ from quorum.agents.risk.breakers.invariants import MOST_MOVE
 from quorum.agents.strategy.runner import RuleRunner
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
-from quorum.reports.measures.outcome import Outcome
-from quorum.reports.measures.watch import Holdings
+from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.trading_watch import Holdings
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import Side
 from quorum.schemas.fields import LATEST_NS
 from quorum.storage.spool import Scratch
-from quorum.strategies.shared import SharedIndicators
+from quorum.strategies.shared_indicators import SharedIndicators
 
 KNOWN = {
     "book": "name instruments archive currency cash periods_per_year mark_every_min features text analysts consensus"

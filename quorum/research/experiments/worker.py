@@ -17,14 +17,14 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 import quorum
-from quorum.connectors.files.plain import file_sha256
+from quorum.archive.reader.archive import open_archive
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.replay.settings import Sources
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.sweep import SharedData, archive_settings
-from quorum.reports.measures.outcome import Outcome
-from quorum.research.experiments.votes import VoteLog
+from quorum.research.experiments.vote_scores import VoteLog
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.errors import QuorumError
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.cassette import SUFFIX
 
 STDERR = 2

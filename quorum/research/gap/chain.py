@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, plain
+from quorum.archive.reader.files import Place
 from quorum.research.gap.account import Account, Changed, changes
 from quorum.research.gap.host import Host
 from quorum.research.gap.inputs import Inputs, Voters
@@ -24,7 +25,6 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderRejected
-from quorum.archive.reader.files import Place
 from quorum.strategies.runtime import live
 
 

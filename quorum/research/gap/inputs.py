@@ -12,6 +12,8 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
+from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.files import Place
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered, as_answer_to, failed
 from quorum.replay.cassette.recorded import Verdict
@@ -45,8 +47,6 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
-from quorum.archive.reader.files import Place
-from quorum.archive.reader.sources import open_archive
 
 Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken | SeriesPublished
 

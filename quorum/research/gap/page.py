@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from quorum.display.formats import number, price, signed
-from quorum.reports.pages.page import write_page
+from quorum.reports.pages.run_report import write_page
 from quorum.research.gap.account import Changed, Traded
 from quorum.research.gap.chain import Gap
 

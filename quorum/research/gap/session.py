@@ -14,6 +14,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import BAR, Frame, Ints
+from quorum.archive.reader.event_reader import RANKS
 from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
 from quorum.schemas.base import E, Event
@@ -24,7 +25,6 @@ from quorum.schemas.events.execution import FundingPaid, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.topics import TOPIC_OF
-from quorum.archive.reader.records import RANKS
 from quorum.storage.log import JOURNAL, matches_sums
 from quorum.storage.rundir import RunDir
 

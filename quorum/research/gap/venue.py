@@ -11,7 +11,7 @@ from quorum.agents.common.money import ZERO, plain, price_step, quantize
 from quorum.agents.common.order import PROTECTIVE
 from quorum.replay.engine import FILLS_RANK
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
-from quorum.replay.exchange.listing import WOULD_TAKE, Listing
+from quorum.replay.exchange.instrument_orders import WOULD_TAKE, Listing
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.exchange.state import Moment, Working

@@ -26,9 +26,10 @@ from quorum.agents.series import bars as b
 from quorum.agents.state.view import View
 from quorum.agents.voting import questions
 from quorum.agents.voting.agent import Voting
+from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.settings import Sources
-from quorum.reports.measures.watch import TradingWatch
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import Event, market_id
 from quorum.schemas.book.book import AnalystSettings, Book
 from quorum.schemas.book.code import Code
@@ -39,7 +40,6 @@ from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted
 from quorum.schemas.fields import LATEST_NS
-from quorum.archive.reader.sources import archived_inputs, open_archive
 from quorum.storage.log import NoLog
 
 CANDLES = 100

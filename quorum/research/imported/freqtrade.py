@@ -12,7 +12,7 @@ from zipfile import BadZipFile, ZipFile
 
 import msgspec
 
-from quorum.connectors.files.unpacking import unzipped
+from quorum.connectors.files.size_limits import unzipped
 from quorum.display.formats import price
 from quorum.research.imported.trades import Backtest, Trade, average_price, finite, time_ns
 from quorum.schemas.errors import ArchiveError

@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 
 from quorum import agents, connectors, schemas
-from quorum.connectors.files.plain import file_sha256
-from quorum.connectors.files.wholefile import atomic_write
-from quorum.replay.software import Software, software_of
+from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.replay.code_version import Software, software_of
 from quorum.research import learning
 from quorum.schemas.errors import ArchiveError
 

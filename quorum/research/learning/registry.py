@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from ruamel.yaml import YAML
 
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.code import copy_verified
-from quorum.connectors.files.plain import file_sha256
-from quorum.connectors.files.strictyaml import read_yaml
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.strict_yaml import read_yaml
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.research.learning.card import CARD, Card, read_card
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import ArchiveError, BookError

@@ -17,10 +17,10 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
-from quorum.connectors.files.plain import check_plain
+from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.curves import counted_days, returns_on, returns_per_year
-from quorum.reports.measures.outcome import Outcome, ranked
+from quorum.reports.measures.sweep_outcomes import Outcome, ranked
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import priced_of, trial_of_run
 from quorum.research.luck.verdict import Verdict, judge
@@ -28,7 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.storage.rundir import BOOK, RunDir
-from quorum.storage.trials import Trial, count_trials
+from quorum.storage.trial_log import Trial, count_trials
 
 RETURNS, CHOSEN = "daily_returns.parquet", "chosen.json"
 MAX_TRIALS = 10**12

@@ -16,7 +16,7 @@ from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.luck.sharpe import NORMAL
-from quorum.research.recall.arms import MIN_CASES, Arm, Day, Period, Plan, utc
+from quorum.research.recall.question_variants import MIN_CASES, Arm, Day, Period, Plan, utc
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import VerdictGiven

@@ -16,7 +16,7 @@ from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import parse_settings, with_instruments, written_settings
 from quorum.storage.book.starter import SCHEMA_FILE
-from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.replay_inputs import Replayed, local_places
 from quorum.storage.rundir import open_run
 from quorum.strategies.library import library
 

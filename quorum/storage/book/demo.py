@@ -32,7 +32,7 @@ def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
 
 def with_model(text: str, model: str, out: Path) -> str:
     """Return the book with one voter, which is asked once a day and needs no rule to agree."""
-    from quorum.storage.book.shorthand import PATIENT_S, model_named
+    from quorum.storage.book.model_option import PATIENT_S, model_named
 
     name, settings = model_named(model, out)
     changes = {

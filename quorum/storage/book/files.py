@@ -17,7 +17,7 @@ from msgspec import Meta
 from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.consent import admit, gets_keys
-from quorum.connectors.files.strictyaml import read_yaml
+from quorum.connectors.files.strict_yaml import read_yaml
 from quorum.connectors.files.trust import allow_without_keys, trust
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
@@ -26,8 +26,8 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
-from quorum.storage.book.promptfile import prompt_of
-from quorum.storage.book.reading import reading
+from quorum.storage.book.prompt_file import prompt_of
+from quorum.storage.book.read_errors import reading
 from quorum.storage.book.universe import with_archive, with_universe, without_places
 from quorum.strategies.library import library
 

@@ -119,7 +119,7 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
             f"{where}: contains {len(markets):,} instruments, but a book trades at most {MAX_INSTRUMENTS:,}; choose"
             " with --instrument"
         )
-    from quorum.storage.book.exchanges import exchange_of
+    from quorum.storage.book.exchange_detection import exchange_of
 
     has_texts = bool(inventory.text_keys)
     return Fitted(

@@ -99,7 +99,7 @@ def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
 
 def assignments(texts: Iterable[str]) -> dict[str, Any]:
     """Parse each `PATH=VALUE` of `--set`; a list or a section is written as in YAML. Raises BookError."""
-    from quorum.connectors.files.strictyaml import InvalidFileError, parse_yaml
+    from quorum.connectors.files.strict_yaml import InvalidFileError, parse_yaml
 
     values: dict[str, Any] = {}
     for text in texts:

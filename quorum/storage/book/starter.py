@@ -12,10 +12,10 @@ from typing import Any
 import msgspec
 import yaml
 
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.docstrings import setting_docs
-from quorum.connectors.files.strictyaml import parse_yaml
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.display.output import json_text
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
@@ -23,7 +23,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
 from quorum.storage.book.fitting import Fitted, Traded
-from quorum.storage.book.reading import reading
+from quorum.storage.book.read_errors import reading
 
 SCHEMA_FILE = "book.schema.json"
 """Written beside the book, so that editors find it offline and wherever the folder is moved."""

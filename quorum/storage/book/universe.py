@@ -16,7 +16,7 @@ from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import times_of
 from quorum.schemas.errors import BookError
-from quorum.storage.book.reading import reading
+from quorum.storage.book.read_errors import reading
 
 HEADER = ["symbol", "joined", "left"]
 
@@ -80,12 +80,12 @@ def _matches(pattern: str, archive: str, folder: Path) -> list[dict[str, Any]]:
 
     A company that was renamed is there under its first id, which a replay follows.
     """
-    from quorum.archive.folders import MARKET_KINDS
-    from quorum.schemas.events.actions import ActionTaken
+    from quorum.archive.layout import MARKET_KINDS
+    from quorum.archive.reader.event_reader import read_events
     from quorum.archive.reader.files import keys
     from quorum.archive.reader.listing import ALWAYS
     from quorum.archive.reader.locate import file_sequences, find_files
-    from quorum.archive.reader.records import read_events
+    from quorum.schemas.events.actions import ActionTaken
 
     if not archive:
         raise BookError(f"{pattern} names the instruments of an archive; set `archive`, or name a file as `members`")

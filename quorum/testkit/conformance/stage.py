@@ -34,7 +34,7 @@ from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.ops.changes import change_request
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 from quorum.testkit.conformance.transcript import Reply, Transcript
 
 QUOTE_EVERY_S = 0.2

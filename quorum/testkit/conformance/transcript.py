@@ -19,7 +19,7 @@ from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import RecordRefused
 from quorum.streams.journal.intake import Intake
-from quorum.streams.records import Record
+from quorum.streams.raw_records import Record
 
 OVERDUE = "still open"
 """Reason for canceling an order that has not ended in time."""

@@ -15,7 +15,7 @@ from quorum.schemas.events.control import (
     RulesChanged,
     TradeRequested,
 )
-from quorum.streams.ops.bookview import BookView
+from quorum.streams.ops.book_view import BookView
 from quorum.testkit.drills.stage import Stage
 
 INSTRUCTIONS = "A position may stay open while it has a stop. Do not trade by hand, and change no limit or budget."

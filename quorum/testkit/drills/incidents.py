@@ -8,8 +8,8 @@ import time
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.connectors.files.trust import trust_folder
 from quorum.archive.lake.verify import verify
+from quorum.connectors.files.trust import trust_folder
 from quorum.connectors.store.opening import open_store
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BookResumed, TradeConfirmed, TradeDeclined, WriteOffRequested

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import yaml
 
 from quorum.connectors.files.trust import own_folder
-from quorum.streams.ops.command_envelope import envelope
+from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
@@ -23,8 +23,8 @@ from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.reading import read_events, read_journal
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import PARTITIONS_OF
-from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.ops.bookview import BookView
+from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import command
 from quorum.testkit.drills.services import Services

@@ -20,14 +20,14 @@ from xml.sax.saxutils import escape
 
 import numpy as np
 
-from quorum.connectors.feeds.implied import TEST_VENUE, exchange_feed
+from quorum.connectors.feeds.from_instruments import TEST_VENUE, exchange_feed
 from quorum.connectors.feeds.settings import Kind, RssFeed
 from quorum.replay.synthetic.stories import asset_name, headline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
-from quorum.streams.eventlog import EventLog
+from quorum.streams.event_log import EventLog
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 

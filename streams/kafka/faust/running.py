@@ -23,7 +23,7 @@ from mode import CrashingSupervisor
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
-from quorum.streams.kafka.faust import batches
+from quorum.streams.kafka.faust import header_decoding
 from quorum.streams.kafka.settings import FETCH_WAIT_MS, Kafka
 from quorum.streams.shutdown import end_process
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped
@@ -112,7 +112,7 @@ def make_app(
     With a fixed `worker` name, the worker gets its partitions back immediately after a crash. An agent that raises ends
     the application; Faust's default would acknowledge the record and continue.
     """
-    batches.install()
+    header_decoding.install()
     getLogger("faust.agents.actor").addFilter(_is_unexplained)
     app = faust.App(
         kafka.name(group),

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from quorum.agents.common.frame import Floats
-from quorum.strategies.columns import IndicatorColumns
+from quorum.strategies.indicator_columns import IndicatorColumns
 
 
 def chart(*candles: Any, bar_s: int = 60, start: float = 0) -> Floats:

@@ -16,15 +16,15 @@ from msgspec.structs import replace
 
 from quorum.api.predictions.analysis import analyze, find_subject
 from quorum.api.routes import overview, predictions
-from quorum.api.sharing import Derived, Feed
-from quorum.api.sources import Sources
-from quorum.reports.timeline.reading import read_timeline
+from quorum.api.served_books import Sources
+from quorum.api.shared_results import Derived, Feed
+from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.kafka_log import KafkaLog
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow

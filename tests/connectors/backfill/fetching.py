@@ -6,9 +6,9 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+from quorum.archive.backfill.exchange_history import Venue, connect
+from quorum.archive.backfill.progress import BackfillRequest
 from quorum.archive.backfill.run import Outcome, Progress, backfill
-from quorum.archive.backfill.state import BackfillRequest
-from quorum.archive.backfill.venue import Venue, connect
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
 from tests.connectors.backfill.exchanges import MINUTE_MS, Market, serving

@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.cli.data.download import _rows
+from quorum.archive.backfill.exchange_history import Venue
 from quorum.archive.backfill.run import Outcome, backfill
-from quorum.archive.backfill.venue import Venue
-from quorum.connectors.exchanges import ccxt
 from quorum.archive.importers.settings import Settings
+from quorum.cli.data.download import _rows
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError, VenueError
@@ -100,7 +100,7 @@ def test_a_download_resumes_if_the_exchange_no_longer_has_the_past(tmp_path: Pat
 
 
 def test_an_outage_does_not_skip_the_comparison(tmp_path: Path, fill: Fill, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.archive.backfill.venue.TRIES", 1)
+    monkeypatch.setattr("quorum.archive.backfill.exchange_history.TRIES", 1)
     fill(days())
     before = listing(tmp_path)
     with pytest.raises(VenueError, match="RequestTimeout"):

@@ -12,11 +12,11 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.archive.backfill import venue as venue_module
-from quorum.archive.backfill.venue import CALLS
+from quorum.archive.backfill import exchange_history as venue_module
+from quorum.archive.backfill.exchange_history import CALLS
 from quorum.archive.importers.settings import Settings
-from quorum.archive.inspection.checking import check_archive
 from quorum.archive.inspection.coverage import coverage
+from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS

@@ -10,15 +10,15 @@ from math import inf
 from typing import Any
 from unittest.mock import patch
 
-from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.feeds.settings import ExchangeFeed
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed
 from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feeding import FeedAlert, HostSink
+from quorum.streams.processing.feed_host import FeedAlert, HostSink
 
 START_S = 1_704_067_200
 """A Monday's midnight. Other times are seconds since then."""

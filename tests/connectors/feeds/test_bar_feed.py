@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from quorum.archive.backfill.exchange_history import Venue
 from quorum.archive.backfill.run import backfill
-from quorum.archive.backfill.venue import Venue
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_S
 from tests.agents.builders import make_book

@@ -11,8 +11,8 @@ from typing import Any
 import ccxt
 import pytest
 
+from quorum.connectors.feeds.ccxt_exchange import make_venue, next_update, tap
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.feeds.venue import make_venue, next_update, tap
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from tests.connectors.feeds.servers import Binance, CoinbaseQuotes, KrakenBars, KrakenQuotes, Server, kraken_rows

@@ -15,11 +15,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.text_cleaning import content_id
+from quorum.archive.importers.settings import Settings
 from quorum.connectors.feeds.files import Files
 from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.feeds.tail import MAX_LINE_BYTES, Tail, record_of
-from quorum.archive.importers.settings import Settings
+from quorum.connectors.text_cleaning import content_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted

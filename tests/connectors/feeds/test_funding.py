@@ -10,8 +10,8 @@ from urllib.parse import parse_qsl, urlsplit
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.backfill import venue as backfill
-from quorum.archive.backfill.venue import connect
+from quorum.archive.backfill import exchange_history as backfill
+from quorum.archive.backfill.exchange_history import connect
 from quorum.connectors.feeds import exchange
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed

@@ -9,9 +9,9 @@ import msgspec
 import pytest
 from aiohttp import web
 
-from quorum.connectors.text_cleaning import address_id
 from quorum.connectors.feeds.newsapi import NewsApi
 from quorum.connectors.feeds.settings import NewsApiFeed
+from quorum.connectors.text_cleaning import address_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished

@@ -11,12 +11,12 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from quorum.archive.backfill.exchange_history import Venue, connect
 from quorum.archive.backfill.run import backfill
-from quorum.archive.backfill.venue import Venue, connect
+from quorum.connectors.feeds.ccxt_exchange import make_venue, timeframe_within, together
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.feeds.venue import make_venue, timeframe_within, together
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import BarClosed

@@ -11,9 +11,9 @@ from aiohttp import web
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.connectors.feeds.rss import Rss, check_xml, parse
 from quorum.connectors.feeds.settings import RssFeed
+from quorum.connectors.text_cleaning import address_id, text_hash
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished

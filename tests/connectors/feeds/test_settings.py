@@ -6,9 +6,9 @@ from typing import cast, get_args
 import pytest
 from msgspec import inspect
 
+from quorum.connectors.feeds.ccxt_exchange import interval_ns_of
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, load_feeds, open_feed, secrets_of
-from quorum.connectors.feeds.venue import interval_ns_of
-from quorum.connectors.retries import retry_delay_s
+from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.market import BarClosed, TradeTicked

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from quorum.connectors.feeds.http import HttpFeed
 from quorum.connectors.feeds.settings import load_feeds, open_feed
 from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, plain_text, text_event
-from quorum.connectors.retries import retry_delay_s
+from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_TEXT_CHARS

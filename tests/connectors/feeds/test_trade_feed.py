@@ -9,16 +9,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.bar_feed import Bars
+from quorum.connectors.feeds.ccxt_exchange import Traits, candles_per_page
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.trade_feed import TradeFeed
-from quorum.connectors.feeds.venue import Traits, candles_per_page
 from quorum.connectors.feeds.watchdog import InstrumentWatch
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feeding import HostSink
+from quorum.streams.processing.feed_host import HostSink
 
 KEY = "BTC/USDT@venue"
 T0_MS = 1_704_189_600_000

@@ -14,9 +14,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.text_cleaning import address_id
 from quorum.connectors.feeds.settings import WebhookFeed
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, Webhook, sign
+from quorum.connectors.text_cleaning import address_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import FeedError, KafkaError, SecretError

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from quorum.connectors.feeds.settings import XFeed
 from quorum.connectors.feeds.x import X
-from quorum.connectors.feeds.xwire import at_id, id_at
+from quorum.connectors.feeds.x_responses import at_id, id_at
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.schemas.events.texts import TweetPosted

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from aiohttp import web
 
-from quorum.connectors.feeds import xwire
+from quorum.connectors.feeds import x_responses
 from quorum.schemas.base import NS_PER_S
 from tests.connectors.feeds.recorded_texts import RecordedText
 from tests.patience import PATIENCE_S
@@ -167,7 +167,7 @@ class XServer(Server):
 
 
 def tweet_id(item: RecordedText) -> str:
-    return str(xwire.id_at(item.at_ns) + 7)
+    return str(x_responses.id_at(item.at_ns) + 7)
 
 
 def user_id(item: RecordedText) -> str:

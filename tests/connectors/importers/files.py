@@ -10,10 +10,10 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.archive.folders import SCHEMAS, TOPIC_FOLDERS
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
+from quorum.archive.layout import SCHEMAS, TOPIC_FOLDERS
 
 BARS = Settings(kind="bars", instrument="BTC/USD@test", max_lost_pct=100)
 TICKS = Settings(kind="ticks", instrument="BTC/USD@test", max_lost_pct=100)

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
+from quorum.archive.reader.archive import open_archive
 from quorum.schemas.errors import ArchiveError
-from quorum.archive.reader.sources import open_archive
 from tests.connectors.importers.files import TICKS, imported, text_file
 from tests.replay.venue import COIN, book_of
 

@@ -8,8 +8,8 @@ import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.importers.measures import gaps
 from quorum.archive.importers.report import utc
+from quorum.archive.importers.row_statistics import gaps
 from quorum.schemas.base import NS_PER_MIN
 
 COUNT = 60

@@ -8,7 +8,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.raw import ROW, members, read_table
+from quorum.archive.importers.raw_tables import ROW, members, read_table
 from quorum.archive.importers.report import Report
 from tests.connectors.importers.files import text_file
 

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.importers.earlier import REPORTS
+from quorum.archive.importers.previous_imports import REPORTS
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.run import files_below, import_files
 from quorum.archive.importers.settings import Settings

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore, Listed
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event

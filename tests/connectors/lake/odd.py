@@ -8,7 +8,7 @@ from typing import Any
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookPaused, ClockTicked

@@ -6,10 +6,10 @@ import struct
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
 
+from quorum.archive.lake.chain_elements import Manifest
 from quorum.archive.lake.chains import read_settled
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import raw_records
-from quorum.archive.lake.links import Manifest
 from quorum.archive.lake.records import read_table
 from quorum.connectors.store.protocol import Store
 

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from quorum.archive.lake.chain_elements import Merge, Plan
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafkarecord import KafkaRecord
+from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.layout import chain_folder, compactions_folder
-from quorum.archive.lake.links import Merge, Plan
 from quorum.archive.lake.manifests import Chain
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore

@@ -14,23 +14,22 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
-from quorum.archive.lake import kafkarecord
 from quorum.archive.lake import records as lake_records
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.columns import form_of, kind_of, of_events
 from quorum.archive.lake.compact import compact
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.layout import raw_table, table_of
 from quorum.archive.lake.manifests import Chain
 from quorum.archive.lake.records import files_of, segments_of
+from quorum.archive.reader.files import tables
+from quorum.archive.reader.locate import find_files
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
-from quorum.archive.reader.files import tables
-from quorum.archive.reader.locate import find_files
 from tests.agents import builders
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records
@@ -86,7 +85,7 @@ def test_segments_that_are_read_together_keep_their_own_records(
     topic: str, compacted_before_ns: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lake_records, "BATCH_ROWS", 20)
-    monkeypatch.setattr(kafkarecord, "_DIGESTED_AT_ONCE", 5)
+    monkeypatch.setattr("quorum.archive.lake.kafka_record._DIGESTED_AT_ONCE", 5)
     store, written = store_in(tmp_path), segments(topic, 7)
     fill(store, topic, 0, written)
     manifests = [link.manifest for link in read_partition(store, topic, 0).links]

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.archive.lake import ticks
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.layout import raw_table
 from quorum.archive.lake.records import files_of
 from quorum.schemas.events.market import TradeTicked

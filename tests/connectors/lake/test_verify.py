@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from quorum.archive.lake.chain_elements import Head
 from quorum.archive.lake.chains import partitions_of, read_partition
 from quorum.archive.lake.compact import compact
-from quorum.archive.lake.links import Head
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import encode

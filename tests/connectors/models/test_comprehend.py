@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.comprehend import Comprehend, ComprehendVoter, cost, readable
 from quorum.connectors.models.provider import CallError
-from quorum.replay.cassette.ask import Recording
-from quorum.replay.cassette.find import estimate_of
+from quorum.replay.cassette.ask_models import Recording
+from quorum.replay.cassette.find_questions import estimate_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError

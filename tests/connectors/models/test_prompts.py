@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.voting.prompt import instruction_of
+from quorum.connectors.models.prompt_lines import horizon
 from quorum.connectors.models.prompts import ALL_TEXTS_CHARS, SOURCE_CHARS, TEXT_CHARS, quoted, render, sent_sha256
-from quorum.connectors.models.wording import horizon
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.parts import TermsPart

@@ -7,8 +7,8 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from quorum.connectors.models.answer_extraction import opinion_in, without_thinking
 from quorum.connectors.models.answers import AnswerError, parse
-from quorum.connectors.models.reading import opinion_in, without_thinking
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.verdicts import TextPart
 from tests.connectors.models.asking import AT, question

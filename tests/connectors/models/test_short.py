@@ -12,15 +12,15 @@ import pytest
 
 from quorum.connectors.files.weights import TRAINED_KEY, read_weights
 from quorum.connectors.models.own.function import FunctionVoter
-from quorum.connectors.models.own.short import FORM, chances_of, opinion_of, short_prompt, shown
+from quorum.connectors.models.own.short_prompt import FORM, chances_of, opinion_of, short_prompt, shown
 from quorum.reports.measures.caveats import of_trading
-from quorum.reports.measures.watch import TradingWatch
+from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart
 from quorum.storage.book.files import build_book, read_settings
-from quorum.storage.book.promptfile import prompt_of
+from quorum.storage.book.prompt_file import prompt_of
 from tests.cli.commands import EXAMPLES
 from tests.connectors.models.asking import AT, question
 

@@ -9,10 +9,10 @@ import jsonschema
 import pytest
 from msgspec.structs import replace
 
+from quorum.connectors.models.answer_extraction import opinion_in
 from quorum.connectors.models.answers import AnswerError, grammar_schema, strict_schema
 from quorum.connectors.models.mask import scaled_back
 from quorum.connectors.models.prompts import render
-from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters import Opinion
 from quorum.schemas.events.verdicts import PORTFOLIO, VerdictRequested
 from tests.connectors.models.asking import Desk, keys, question, settings_of  # noqa: F401

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.archive.lake.kafkarecord import KafkaRecord, packed
+from quorum.archive.lake.kafka_record import KafkaRecord, packed
 from quorum.archive.lake.layout import raw_table
 from quorum.archive.lake.records import files_of
 from quorum.connectors.store.protocol import FolderStore

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.archive.columns import faults
-from quorum.archive.folders import SCHEMAS
+from quorum.archive.column_checks import faults
 from quorum.archive.lake.columns import bar_events
+from quorum.archive.layout import SCHEMAS
 from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.checks import check

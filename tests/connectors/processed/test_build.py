@@ -11,12 +11,12 @@ import pytest
 from quorum.archive.processed.bars import INTERVALS, LATENESS_NS
 from quorum.archive.processed.build import build
 from quorum.archive.processed.sentiment import SCHEMA
+from quorum.archive.reader.files import tables
+from quorum.archive.reader.locate import find_files
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
-from quorum.archive.reader.files import tables
-from quorum.archive.reader.locate import find_files
 from quorum.streams.processing.windows import bar_windows, sentiment_windows
 from tests.connectors.processed.lakes import write_lake
 from tests.connectors.processed.trades import AT

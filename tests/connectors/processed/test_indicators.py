@@ -10,11 +10,11 @@ import pytest
 from quorum import indicators as ta
 from quorum.archive.processed.build import build
 from quorum.archive.processed.indicators import NAMES, build_indicators
+from quorum.archive.reader.locate import find_files
 from quorum.archive.sql.database import lake_database
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
-from quorum.archive.reader.locate import find_files
-from quorum.strategies.columns import STORED, IndicatorColumns
+from quorum.strategies.indicator_columns import STORED, IndicatorColumns
 from tests.agents.indicators.charts import chart, values
 from tests.connectors.processed.lakes import write_lake
 from tests.connectors.processed.test_build import EVENTS, contents

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from quorum.archive.processed.build import build
-from quorum.archive.sql.builtin import QUERIES
 from quorum.archive.sql.database import Database, lake_database, run_database
+from quorum.archive.sql.named_queries import QUERIES
 from quorum.connectors.store.protocol import FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
 from tests.connectors.processed.lakes import write_lake

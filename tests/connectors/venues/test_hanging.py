@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.connectors.venues.hanging import first_answer
+from quorum.connectors.venues.hanging_requests import first_answer
 from quorum.schemas.errors import VenueError
 from tests.connectors.venues.rigs import RIGS
 

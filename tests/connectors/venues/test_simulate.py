@@ -16,10 +16,10 @@ import pytest
 import yaml
 
 from quorum.cli.venue.simulate import simulate
+from quorum.connectors.feeds.ccxt_exchange import candles_between, make_venue
 from quorum.connectors.feeds.exchange import Exchange
-from quorum.connectors.feeds.implied import implied_feeds
+from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.feeds.venue import candles_between, make_venue
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError

@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from quorum.cli.main import app
+from quorum.connectors.venues.adapter_choice import ADAPTERS
 from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.opening import ADAPTERS
 from quorum.schemas.errors import SecretError, UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.operations import AlertRaised

@@ -13,12 +13,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.reports.timeline.reading import read_timeline
+from quorum.archive.reader.archive import open_archive
+from quorum.reports.timeline.run_loader import read_timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.topics import TOPIC_OF
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.streams.papers import History, progress_of

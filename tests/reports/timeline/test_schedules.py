@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk
 from quorum.api.trading.account import order_of
 from quorum.reports.explain.why_not import why_not
-from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested

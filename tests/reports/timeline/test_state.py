@@ -15,8 +15,8 @@ from quorum.api.chart.view import chart_of
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline import timeline as module
-from quorum.reports.timeline.reading import add_events
-from quorum.reports.timeline.shelf import Shelf
+from quorum.reports.timeline.run_loader import add_events
+from quorum.reports.timeline.spilled_events import Shelf
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import book_of

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
-from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, Instrument

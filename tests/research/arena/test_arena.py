@@ -14,11 +14,11 @@ import yaml
 
 from benchmarks.arena import closes_of, write_book
 from benchmarks.stubmodel import answer_to, stub_model
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.arena.contest import Contest
-from quorum.research.arena.field import Entries, field_of
+from quorum.research.arena.entrants import Entries, field_of
 from quorum.schemas.base import NS_PER_DAY
-from quorum.storage.book.shorthand import model_named
+from quorum.storage.book.model_option import model_named
 from tests.cli.commands import quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 

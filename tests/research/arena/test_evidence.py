@@ -7,7 +7,7 @@ import pytest
 
 from benchmarks.arena import rates, scored
 from quorum.reports.pages.arena import Figure
-from quorum.research.arena import evidence
+from quorum.research.arena import significance
 
 RANDOM = np.random.default_rng(0)
 MOVES = 0.01 * (RANDOM.standard_t(4, (80, 1)) + RANDOM.standard_t(4, (80, 20)))
@@ -16,12 +16,12 @@ STAKES = np.sign(MOVES + 0.02 * RANDOM.standard_normal(MOVES.shape))[None]
 
 def test_figures_by_hand_and_no_intervals_for_few_days() -> None:
     returns = np.array([[0.1, -0.5, 0.2], [-0.2, 0.0, 0.5]])
-    assert evidence.total_return(returns) == Figure((-34 + 20) / 2, None, None)
-    assert evidence.drawdown(returns) == Figure((50 + 20) / 2, None, None)
+    assert significance.total_return(returns) == Figure((-34 + 20) / 2, None, None)
+    assert significance.drawdown(returns) == Figure((50 + 20) / 2, None, None)
     votes = scored(np.array([[[1.0, -1, 0, 1, 1, -1]]]), np.array([[0.1, 0.1, 0.1, 0, 0.1, -0.1]]))
-    assert evidence.share(votes["right"], votes["staked"]) == Figure(75, None, None)
-    assert evidence.votes_p_value(votes, 1) is None
-    assert evidence.rank_ranges([returns, returns + 1]) == [(1, 2), (1, 2)]
+    assert significance.share(votes["right"], votes["staked"]) == Figure(75, None, None)
+    assert significance.votes_p_value(votes, 1) is None
+    assert significance.rank_ranges([returns, returns + 1]) == [(1, 2), (1, 2)]
 
 
 def test_copies_of_a_sample_or_an_instrument_add_no_evidence() -> None:
@@ -29,19 +29,19 @@ def test_copies_of_a_sample_or_an_instrument_add_no_evidence() -> None:
         scored(STAKES[..., :1], MOVES[:, :1]),
         scored(np.tile(STAKES[..., :1], (5, 1, 9)), np.tile(MOVES[:, :1], 9)),
     )
-    assert evidence.votes_p_value(copied, 1) == pytest.approx(evidence.votes_p_value(once, 1))
-    assert evidence.share(copied["right"], copied["staked"]) == evidence.share(once["right"], once["staked"])
-    assert evidence.total_return(MOVES.T[[0, 0, 0]]) == evidence.total_return(MOVES.T[:1])
+    assert significance.votes_p_value(copied, 1) == pytest.approx(significance.votes_p_value(once, 1))
+    assert significance.share(copied["right"], copied["staked"]) == significance.share(once["right"], once["staked"])
+    assert significance.total_return(MOVES.T[[0, 0, 0]]) == significance.total_return(MOVES.T[:1])
 
 
 def test_always_buying_in_a_boom_predicts_nothing() -> None:
-    assert evidence.votes_p_value(scored(np.ones_like(STAKES), MOVES + 0.05), 1) == 1
+    assert significance.votes_p_value(scored(np.ones_like(STAKES), MOVES + 0.05), 1) == 1
 
 
 def test_a_ruined_account_has_a_rank() -> None:
     ruined = np.append(-1.0, np.zeros(79))[None]
-    assert evidence.total_return(ruined).value == -100
-    assert evidence.rank_ranges([ruined, MOVES.T[:1]]) == [(1, 2), (1, 2)]
+    assert significance.total_return(ruined).value == -100
+    assert significance.rank_ranges([ruined, MOVES.T[:1]]) == [(1, 2), (1, 2)]
 
 
 @pytest.mark.slow

@@ -12,8 +12,8 @@ from unittest.mock import patch
 from quorum.connectors.voters import VOTERS, Answer, Opinion
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
-from quorum.research.experiments.sweep import book_with
 from quorum.reports.pages.compare import Finished
+from quorum.research.experiments.sweep import book_with
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.events.verdicts import Action, VerdictRequested
 from tests.replay.archives import BTC, DAY, archive

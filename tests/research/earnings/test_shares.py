@@ -19,8 +19,8 @@ import quorum as api
 from quorum.connectors.files.code import read_code
 from quorum.replay.cassette.gateway import failed
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.earnings import RULE, VoterEarnings
-from quorum.reports.pages.page import without_section
+from quorum.reports.pages.run_report import without_section
+from quorum.reports.pages.voter_earnings import RULE, VoterEarnings
 from quorum.research.earnings.coalitions import _Silencer
 from quorum.research.earnings.shares import earnings_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from quorum.connectors.models.own.short import VOTES, short_prompt
+from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
 from quorum.research.learning.data.examples import Example, Kind
 from quorum.schemas.events.verdicts import Action
 

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
+from quorum.archive.reader.archive import open_archive
 from quorum.research.learning.data import concepts
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.models.own.short import short_prompt, shown
+from quorum.connectors.models.own.short_prompt import short_prompt, shown
 from quorum.research.learning.data.examples import SPLITS, Example, read_manifest, read_split, sample
 from quorum.research.learning.data.headlines import is_held_out
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, round_trip_bps, teacher_examples

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from benchmarks.labelled import confusion, macro_f1
-from quorum.connectors.files.plain import file_sha256
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.models.own.llama import Reading
 from quorum.research.learning.card import Card, read_card, training_software, write_card
 from quorum.research.learning.data.examples import Example, Manifest, write_examples

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.files.plain import file_sha256
-from quorum.replay.software import Software
+from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.replay.code_version import Software
 from quorum.research.learning.card import Card, Metric, read_card, write_card
 from quorum.research.learning.evaluation.scores import objection
 from quorum.research.learning.lora.settings import Settings, settings_of

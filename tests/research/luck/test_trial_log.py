@@ -12,7 +12,7 @@ import pytest
 import quorum as api
 from quorum.research.luck.choice import CHOSEN, RETURNS, Choice, Chosen, read_choice, write_choice
 from quorum.schemas.book.parse import parse_book
-from quorum.storage.trials import Trial, count_trials, record_trials, trial_log, trial_of
+from quorum.storage.trial_log import Trial, count_trials, record_trials, trial_log, trial_of
 from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.research.luck.test_verdict import run
 

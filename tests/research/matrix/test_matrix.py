@@ -18,11 +18,11 @@ import pytest
 from benchmarks.stubmodel import stub_model
 from quorum.cli.backtest import matrix as command
 from quorum.display.formats import day, percent
-from quorum.replay.pool import Result, Task
+from quorum.replay.process_pool import Result, Task
 from quorum.research.experiments import runner, worker
 from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.research.experiments.plan import SEEDED
-from quorum.research.experiments.store import Store
+from quorum.research.experiments.result_store import Store
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.storage.cassette import read_entries
 from tests.cli.commands import EXAMPLES, quorum, refusal

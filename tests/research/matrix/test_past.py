@@ -9,9 +9,9 @@ import pytest
 
 from quorum.agents.desk import Desk
 from quorum.agents.series.graph import Wanted
-from quorum.replay.past import Past
+from quorum.archive.reader.archive import open_archive
+from quorum.replay.warm_up import Past
 from quorum.schemas.base import NS_PER_MIN
-from quorum.archive.reader.sources import open_archive
 from quorum.storage.book.files import build_book
 from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY

@@ -7,7 +7,7 @@ import pytest
 
 from quorum.agents.common.frame import Floats
 from quorum.display.formats import number, percent
-from quorum.reports.measures.outcome import Outcome
+from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.experiment import Findings
 from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.plan import Window

@@ -15,7 +15,7 @@ from unittest.mock import patch
 import pytest
 
 from benchmarks.experiment import is_under_way, write_matrix
-from quorum.replay.pool import LocalPool
+from quorum.replay.process_pool import LocalPool
 from quorum.replay.settings import Sources
 from quorum.research.experiments import worker
 from quorum.research.experiments.outputs import RESULTS
@@ -54,7 +54,7 @@ def test_a_killed_experiment_leaves_no_workers_and_resumes_to_the_same_results(t
 def test_a_missing_ray_token_is_named() -> None:
     from ray.exceptions import AuthenticationError  # noqa: PLC0415 - slow to import
 
-    from quorum.research.experiments.cluster import RayPool  # noqa: PLC0415
+    from quorum.research.experiments.ray_cluster import RayPool  # noqa: PLC0415
 
     with patch("ray.init", side_effect=AuthenticationError("no")), pytest.raises(QuorumError, match="token is missing"):
         RayPool("auto")

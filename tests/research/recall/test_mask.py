@@ -16,7 +16,7 @@ from quorum.connectors.models.own.process import ProcessVoter
 from quorum.connectors.models.prompts import render
 from quorum.connectors.voters.protocol import Opinion
 from quorum.reports.dataset import read_examples
-from quorum.research.recall.arms import close_of
+from quorum.research.recall.question_variants import close_of
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import (
     InstructionPart,
@@ -28,7 +28,7 @@ from quorum.schemas.events.verdicts import (
     requests_of,
 )
 from quorum.storage.rundir import RunDir
-from quorum.streams.models.recall import Recall
+from quorum.streams.models.answer_cache import Recall
 from tests.cli.commands import quorum
 from tests.connectors.models.own import PATIENCE_S, book_with
 from tests.replay.archives import BTC, archive, bar

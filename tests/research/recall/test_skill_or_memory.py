@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from benchmarks import skill_or_memory as planted
 from benchmarks.stubmodel import StubModel, answer_to, stub_model
-from quorum.replay.cassette.find import Span
-from quorum.research.experiments.asking import Asker
-from quorum.research.experiments.store import Store
-from quorum.research.recall.arms import Design, plan_of, read_history
+from quorum.replay.cassette.find_questions import Span
+from quorum.research.experiments.model_answers import Asker
+from quorum.research.experiments.result_store import Store
 from quorum.research.recall.measure import Figure, Finding, conclude, measure
+from quorum.research.recall.question_variants import Design, plan_of, read_history
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal
@@ -154,7 +154,7 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(
         yield lambda _: None
 
     with monkeypatch.context() as patch, closing(Store(tmp_path / "out")) as store:
-        patch.setattr("quorum.research.experiments.asking.asking_progress", watch)
+        patch.setattr("quorum.research.experiments.model_answers.asking_progress", watch)
         with pytest.raises(KeyboardInterrupt):
             Asker(store, tmp_path / "c", Decimal(1)).ask_these(book, list(plan.requests()))
     first, again = quorum(*args), quorum(*args)

@@ -10,7 +10,7 @@ import numpy as np
 
 from quorum.connectors.files.code import read_source
 from quorum.connectors.files.consent import admit, vouch_for
-from quorum.connectors.files.plain import file_sha256
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.research.learning.boost.train import Examples, Period, hit_rate
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
 from quorum.research.learning.data.runs import round_trip_bps
@@ -18,7 +18,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.storage.newfolder import NewFolder
+from quorum.storage.atomic_folder import NewFolder
 
 RULE, MODELS = "boost.py", "boost.json"
 

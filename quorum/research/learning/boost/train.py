@@ -15,7 +15,7 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.series import bars as b
-from quorum.reports.measures.intervals import effective_size, wilson
+from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.learning.card import Metric
 from quorum.schemas.errors import ArchiveError
 from quorum.strategies.model.features import FEATURES, FeatureRows, complete

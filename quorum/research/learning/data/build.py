@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.display import formats
-from quorum.connectors.files.plain import file_sha256
+from quorum.archive.reader.archive import open_archive
+from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
+from quorum.display import formats
 from quorum.research.learning.data.concepts import concept_examples
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.research.learning.data.headlines import headline_examples
@@ -18,10 +19,9 @@ from quorum.research.learning.data.runs import explanation_examples, outcome_exa
 from quorum.research.learning.data.splitting import default_starts, split_examples
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
-from quorum.archive.reader.sources import open_archive
+from quorum.storage.atomic_folder import check_new
 from quorum.storage.log import log_sha256_of
-from quorum.storage.newfolder import check_new
-from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.replay_inputs import Replayed, local_places
 from quorum.storage.rundir import RunDir
 
 SOURCE_DIGITS = 16

@@ -15,7 +15,7 @@ from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.indicators.ranges import ACCUMULATION, DISTRIBUTION, MANIPULATION
 from quorum.research.learning.data.examples import Example
 from quorum.schemas.base import NS_PER_S
-from quorum.strategies.columns import IndicatorColumns
+from quorum.strategies.indicator_columns import IndicatorColumns
 
 EVERY_BARS = 61
 """One bar in so many is looked at. Neighbours would repeat each other, and a prime reaches every time of day."""

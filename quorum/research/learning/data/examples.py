@@ -10,10 +10,10 @@ from typing import Literal, get_args
 
 import msgspec
 
-from quorum.connectors.models.own.short import FORM, VOTES
+from quorum.connectors.models.own.short_prompt import FORM, VOTES
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictRequested
-from quorum.storage.newfolder import NewFolder
+from quorum.storage.atomic_folder import NewFolder
 
 Kind = Literal["headline", "outcome", "teacher", "concept", "explanation"]
 KINDS: tuple[Kind, ...] = get_args(Kind)

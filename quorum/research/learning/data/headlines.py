@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.models.own.short import VOTES, short_prompt
+from quorum.connectors.models.own.short_prompt import VOTES, short_prompt
 from quorum.connectors.voters.finance.features import tokens
 from quorum.research.learning.data.examples import Example, Split
 from quorum.schemas.errors import ArchiveError

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from quorum.connectors.models.mask import as_shown
-from quorum.connectors.models.own.short import VOTES, short_prompt, shown
+from quorum.connectors.models.own.short_prompt import VOTES, short_prompt, shown
 from quorum.research.learning.data.examples import Example, Kind
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument

@@ -9,11 +9,11 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
-from quorum.display import formats
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.weights import read_weights
-from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.voters import VOTERS
+from quorum.display import formats
 from quorum.reports.measures.caveats import READS_PRICES
 from quorum.research.learning.card import Card, Metric, read_card, write_card
 from quorum.research.learning.data.examples import VOTING, Example, Kind, read_manifest, read_split, sample

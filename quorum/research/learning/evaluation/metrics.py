@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 
 from quorum.agents.common.accuracy import BINS
 from quorum.agents.common.frame import Floats, Ints
-from quorum.reports.measures.intervals import effective_size, wilson
+from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.learning.card import Metric
 

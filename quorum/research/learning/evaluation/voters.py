@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.models.own.llama import LlamaVoter
-from quorum.connectors.models.own.short import VOTES, opinion_of, short_prompt
+from quorum.connectors.models.own.short_prompt import VOTES, opinion_of, short_prompt
 from quorum.connectors.voters import Opinion, Voter
 from quorum.research.learning.card import Metric
 from quorum.research.learning.data.examples import Example

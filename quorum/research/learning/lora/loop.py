@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import msgspec
 import torch
 
-from quorum.connectors.files.wholefile import atomic_write
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.research.learning.data.examples import KINDS, Example
 from quorum.research.learning.lora.network import Network
 from quorum.research.learning.lora.settings import Check, Settings, batches_of, best_of, should_stop

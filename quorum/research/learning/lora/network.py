@@ -10,7 +10,7 @@ import peft
 import torch
 import transformers
 
-from quorum.connectors.models.own.short import CHAT_TEMPLATE, VOTES
+from quorum.connectors.models.own.short_prompt import CHAT_TEMPLATE, VOTES
 from quorum.research.learning.data.examples import VOTING, Example
 from quorum.research.learning.lora.settings import Settings
 from quorum.schemas.errors import ArchiveError

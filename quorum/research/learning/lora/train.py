@@ -12,10 +12,10 @@ import msgspec
 import numpy as np
 import torch
 
+from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.files.locks import lock_file
-from quorum.connectors.files.wholefile import atomic_write
-from quorum.connectors.models.own.short import FORM
-from quorum.reports.pages.page import write_page
+from quorum.connectors.models.own.short_prompt import FORM
+from quorum.reports.pages.run_report import write_page
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
 from quorum.research.learning.data.examples import KINDS, VOTING, Example, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws
@@ -26,7 +26,7 @@ from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, is
 from quorum.research.learning.lora.settings import Check, Settings, best_of
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.newfolder import check_new
+from quorum.storage.atomic_folder import check_new
 
 PLAN, CHECKPOINT, ADAPTER = "training.json", "checkpoint.pt", "adapter"
 QUANTIZATION: Quantization = "Q8_0"

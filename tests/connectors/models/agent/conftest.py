@@ -5,7 +5,7 @@ from collections.abc import Iterator
 import pytest
 
 from benchmarks.scripted_model import Scripted, scripted
-from quorum.storage.known import Known
+from quorum.storage.point_in_time import Known
 from tests.connectors.models.agent.rig import market
 
 

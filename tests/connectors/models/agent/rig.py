@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from benchmarks.scripted_model import Scripted
-from quorum.archive.folders import SCHEMAS
+from quorum.archive.layout import SCHEMAS
+from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.agent.server import serving
 from quorum.connectors.models.agent.session import Session
@@ -28,8 +29,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.checks import check
 from quorum.schemas.events.verdicts import CallEvent
-from quorum.archive.reader.sources import archived_inputs, open_archive
-from quorum.storage.known import Known
+from quorum.storage.point_in_time import Known
 from tests.connectors.models.asking import question
 from tests.connectors.models.own import BUY, PATIENCE_S
 from tests.replay.archives import BTC, DAY, ETH, archive, bar, news, trade

@@ -23,7 +23,7 @@ from quorum.connectors.voters import Failure
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import DocumentSettings
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.known import Known
+from quorum.storage.point_in_time import Known
 from tests.connectors.models.agent.rig import HELLO, JOINS, NEW, NOW, Gateway, Program, book_of, call, market
 from tests.documents.libraries import imported, word_counts
 from tests.patience import wait_for

@@ -15,7 +15,7 @@ from benchmarks.scripted_model import Scripted
 from quorum.connectors.files.trust import trust
 from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
-from quorum.replay.cassette.ask import ModelQueue
+from quorum.replay.cassette.ask_models import ModelQueue
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.reports.explain.verdict import why_verdict

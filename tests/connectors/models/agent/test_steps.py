@@ -17,7 +17,7 @@ from mcp.client.streamable_http import streamable_http_client
 from msgspec.structs import replace
 
 from benchmarks.scripted_model import VOTE, Scripted
-from quorum.connectors.models.refusals import refusal
+from quorum.connectors.models.http_errors import refusal
 from quorum.connectors.voters import Failure, Opinion
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import BookError
@@ -25,7 +25,7 @@ from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import PORTFOLIO, ToolCalled
-from quorum.storage.known import Known
+from quorum.storage.point_in_time import Known
 from tests.connectors.models.agent.rig import HELLO, NOW, Gateway, book_of, call
 from tests.connectors.models.asking import KEY, USED_USD, keys, question, settings_of  # noqa: F401
 from tests.connectors.models.own import BUY, voter_of

@@ -1,0 +1,63 @@
+"""Publishes the corporate actions that a file lists, each at local midnight before its ex-date."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from quorum.archive.importers.corporate_actions import action_id, at_local_midnight, order_of
+from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.run import read_batches
+from quorum.archive.importers.settings import Settings, check_options
+from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.feeds.settings import ActionsFeed
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.errors import ArchiveError, FeedError
+from quorum.schemas.events.actions import ActionTaken
+
+POLL_S = 30
+CATCH_UP_NS = 4 * NS_PER_DAY
+"""Age up to which an action is still published, as after an outage. A book ignores one that it has applied."""
+
+
+class Actions:
+    """A file of corporate actions. It is read again at every poll."""
+
+    streams: tuple[Stream, ...] = ()
+    """None is watched for silence, which may last for years."""
+
+    def __init__(self, name: str, settings: ActionsFeed) -> None:
+        """Raises FeedError if the file cannot be used."""
+        self._name, self._settings = name, settings
+        self._published: set[str] = set()
+        self._read()
+
+    def _read(self) -> list[ActionTaken]:
+        path, zone = Path(self._settings.path), self._settings.tz
+        settings = Settings(kind="actions", instrument=self._settings.instrument, tz=zone)
+        try:
+            check_options(settings)
+            tables = [batch.table.drop_columns(ROW) for batch in read_batches(path, path.parent, settings)]
+        except ArchiveError as error:
+            raise FeedError(f"feed {self._name}: {error}") from None
+        return sorted(
+            (at_local_midnight(ActionTaken(**row), zone) for table in tables for row in table.to_pylist()), key=order_of
+        )
+
+    def publish(self, sink: Sink) -> None:
+        """Publish the actions that have come due. Their ids stay the same when the file changes."""
+        now = sink.now()
+        for event in self._read():
+            name = action_id(event.key, event.action, event.occurred_at, "feed")
+            if 0 <= now - event.occurred_at < CATCH_UP_NS and name not in self._published:
+                self._published.add(name)
+                sink.put(replace(event, id=name, observed_at=now))
+        sink.heartbeat()
+
+    async def run(self, sink: Sink, since: Since) -> None:
+        """Poll until canceled. Raises FeedError if the file has become unusable."""
+        while True:
+            await asyncio.sleep(POLL_S)  # first, so that the prices of an outage do not follow a later split
+            self.publish(sink)

@@ -1,0 +1,157 @@
+"""Derives feeds from a book's instruments, so that `BTC/USDT@binance` needs no feeds.yaml.
+
+An exchange's feed publishes bars of the book's length and a sample of the quotes:
+
+- The bars are the venue's own, so the book sees what a backtest on downloaded bars sees. The feed itself joins shorter
+  ones where it has to, because a book prefers quotes to shorter bars. Missed bars are fetched after a downtime.
+- The quotes fill paper orders, trigger stops and keep the price fresh between bars. One every 2 s adds 11 MB a day to
+  the journal. Every trade or quote of Binance would add a gigabyte.
+- Only if no candle of the venue divides the book's bars does the feed publish trades instead of bars.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, WebhookFeed
+from quorum.connectors.keys import ALPACA_KEYS
+from quorum.schemas.base import venue_of
+from quorum.schemas.book.account import Account
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.errors import FeedError
+from quorum.schemas.events.market import DEPTH_IMBALANCE
+
+TEST_VENUE = "testvenue"
+"""Venue of instruments whose market is invented in the process that runs their feed."""
+QUOTE_EVERY_S = 2.0
+QUOTES_PER_S = 5
+"""Most quotes of all instruments together. A large book gets each instrument's less often."""
+LEVELS = 20
+"""Depth of the quotes of a book that reads it."""
+BACKFILL_BARS = 100_000
+"""Longest downtime whose bars are fetched: 69 days of minutes."""
+MAX_BACKFILL_S = 1e9
+IB_BACKFILL_S = 7 * 86_400
+
+
+def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[str, Kind]:
+    """Return the `given` feeds, and feeds for the book's other instruments whose venue is an exchange or IB.
+
+    `url` replaces the addresses of those venues, and exchanges are then polled. Sends no request. Raises FeedError if a
+    venue's name is nearly that of an exchange.
+    """
+    missing, feeds = unfed(book, given), dict(given)
+    groups: dict[tuple[str, str], list[Instrument]] = {}
+    for instrument in book.instruments:
+        if instrument.id in missing:
+            groups.setdefault((venue_of(instrument.id), instrument.kind), []).append(instrument)
+    for (venue, kind), instruments in groups.items():
+        account = book.accounts.get(venue)
+        feed: Kind | None = None
+        if account and account.kind == "ib":
+            feed = _ib_feed(book, account, instruments, url, sum(type(each) is IbFeed for each in feeds.values()))
+        elif not account or account.kind != "metatrader":
+            feed = exchange_feed(book, (account and account.exchange) or venue, instruments, url)
+        if feed:
+            name = venue if kind == "spot" else f"{venue}-{kind}"
+            while name in feeds:
+                name += "-implied"
+            feeds[name] = feed
+    return feeds
+
+
+def unfed(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
+    """Return the book's instruments whose prices no feed publishes. Another program has to send them."""
+    fed = {key for feed in feeds.values() for key in _priced_by(feed)}
+    return [instrument.id for instrument in book.instruments if instrument.id not in fed]
+
+
+def lacking_depth(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
+    """Return the names of the feeds that price a book without the depth that it reads."""
+    ids = {each.id for each in book.instruments} if _reads_depth(book) else set()
+    flat = (name for name, feed in feeds.items() if not isinstance(feed, ExchangeFeed) or feed.depth == 1)
+    return [name for name in flat if ids.intersection(_priced_by(feeds[name]))]
+
+
+def _reads_depth(book: Book) -> bool:
+    """Return whether a book's code or prompts name the series of depth. Their text decides: feeds run no user code."""
+    return DEPTH_IMBALANCE in repr(book)
+
+
+def _priced_by(feed: Kind) -> Iterator[str]:
+    if isinstance(feed, ExchangeFeed) and set(feed.publish) != {"funding"}:
+        yield from feed.key_by_symbol.values()
+    elif isinstance(feed, IbFeed):
+        yield from feed.contracts
+    elif isinstance(feed, WebhookFeed):
+        yield from feed.instruments
+
+
+def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], url: str) -> ExchangeFeed | None:
+    """Return the feed of instruments of one kind, or None if ccxt has no such exchange."""
+    from quorum.connectors.feeds.ccxt_exchange import make_venue, timeframe_within  # noqa: PLC0415 - it needs ccxt
+    from quorum.connectors.lazy_ccxt import ccxt, exchange_like  # noqa: PLC0415 - a book that is fed needs no ccxt
+
+    if exchange not in ccxt.exchanges:
+        if near := exchange_like(exchange):
+            raise FeedError(f"{instruments[0].id}: there is no exchange {exchange}; did you mean {near}?")
+        return None
+    keys, bar_s, kind = (
+        {each.id.partition("@")[0]: each.id for each in instruments},
+        book.features.bar_s,
+        instruments[0].kind,
+    )
+    feed = ExchangeFeed(exchange=exchange, symbols=tuple(keys), keys=keys, transport="rest")
+    if exchange == "alpaca":
+        feed = _of_stocks(feed, instruments, bar_s)
+    venue = make_venue(feed)
+    if feed.has_stocks and not url:
+        feed = replace(feed, api_key_env=ALPACA_KEYS[0], secret_env=ALPACA_KEYS[1])
+    part, part_s = timeframe_within(venue, feed.symbols[0], bar_s)
+    funding: Any = ("funding",) if kind == "perpetual" and venue.has.get("fetchFundingRateHistory") else ()
+    streams = venue.has.get("watchOrderBook") and (part or venue.has.get("watchTrades")) and not url
+    every_s = max(QUOTE_EVERY_S, len(book.instruments) / QUOTES_PER_S)
+    return replace(
+        feed,
+        publish=("bars" if part else "trades", "quotes", *funding),
+        interval=part if part_s == bar_s else f"{bar_s}s",
+        transport="websocket" if streams else "rest",
+        poll_s=every_s,
+        quote_every_s=every_s,
+        depth=LEVELS if _reads_depth(book) else 1,
+        stale_s=max(feed.stale_s, 3 * every_s),
+        backfill_s=min(BACKFILL_BARS * bar_s, MAX_BACKFILL_S) if part else feed.backfill_s,
+        urls=dict.fromkeys(re.findall(r"https?://[^/']+", str(venue.urls["api"])), url.rstrip("/")) if url else {},
+        # ccxt would load the thousands of markets of all three of Binance's APIs
+        options={"fetchMarkets": {"types": ["spot"]}} if (exchange, kind) == ("binance", "spot") else feed.options,
+    )
+
+
+def _of_stocks(feed: ExchangeFeed, instruments: Sequence[Instrument], bar_s: int) -> ExchangeFeed:
+    """Choose Alpaca's stocks. Raises FeedError for what may be a coin: BTC is also the ticker of a fund."""
+    for each in instruments:
+        if "/" in each.id and not each.calendar:
+            raise FeedError(f"{each.id}: set `calendar: XNYS` if it is a stock; Alpaca's coins need a feeds.yaml")
+    if bar_s % 60:
+        raise FeedError(f"features.bar_s: Alpaca has no bars of {bar_s} s; use whole minutes")
+    return replace(feed, publish=("bars",), options={"stocks": "iex"})
+
+
+def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], url: str, others: int) -> IbFeed | None:
+    """Return minute bars, which the book joins, from the TWS of the account. IB itself fills orders and stops."""
+    contracts = {each.id: account.contracts[each.id] for each in instruments if each.id in account.contracts}
+    if not contracts:
+        return None
+    feed = IbFeed(contracts=contracts, publish=("quotes" if book.features.bar_s % 60 else "bars",))
+    url = url or VARIABLES.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
+    try:
+        host, port = urlsplit(url).hostname or feed.host, urlsplit(url).port or feed.port
+    except ValueError:
+        raise FeedError(f"{url} is not an address of TWS; write it like tws://{feed.host}:{feed.port}") from None
+    return replace(feed, host=host, port=port, client_id=feed.client_id + others, backfill_s=IB_BACKFILL_S)

@@ -1,0 +1,128 @@
+"""Maps HTTP errors of a provider to outcomes: whether the call was free and whether it may be retried.
+
+A service that rejects a request has not run the model, so the call costs nothing. A gateway that timed out may have run
+it.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Iterator, Mapping
+from http import HTTPStatus as Status
+
+from quorum.connectors.models.provider import FREE, LOST, TOO_LONG, CallError, Outcome, as_dict, error_code_of, quotable
+from quorum.connectors.retry_after import retry_delay_s
+
+_COMPLAINING = (400, 422, 500)
+"""Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
+_COMPLAINT_CHARS = 2_000
+_BAD_OUTPUT = ("json_validate_failed", "tool_use_failed")
+"""Groq's codes for a reply that does not fit its schema, sent as a bad request."""
+_CUT_OFF = "max_tokens or model output limit was reached"
+"""OpenAI's words for some replies that were cut off, also sent as a bad request."""
+_RATE_LIMIT = re.compile(r"rate.?limit|too many requests|resource.exhausted", re.IGNORECASE)
+_MESSAGE_FIELDS = ("message", "detail", "loc", "msg", "param", "metadata", "raw")
+_MAX_DEPTH = 6
+_NO_CREDIT = "insufficient_quota"
+"""OpenAI's code for an account without credit, sent as a rate limit."""
+_FILTERED = ("content_filter", "content_policy_violation", "data_inspection_failed")
+_FILTERED_TEXT = "Content Exists Risk"
+"""DeepSeek's filter has no code of its own."""
+_QUOTED = (400, 404, 413, 422)
+"""Statuses whose messages help to correct a book. The message about a rejected key may quote the key."""
+_STATUSES: dict[int, tuple[Outcome, bool, str]] = {
+    401: ("unavailable", False, "the key is not accepted"),
+    402: ("unavailable", False, "the account has no credit"),
+    403: ("unavailable", False, "the key may not use this model, or has expired"),
+    404: ("unavailable", False, "there is no such model or address"),
+    424: ("unavailable", True, "the model failed"),
+    429: ("throttled", False, "the provider limits the rate of calls"),
+    **dict.fromkeys((408, 504, 524), ("timeout", True, "the provider gave up on the model")),
+}
+"""Outcome of a status, whether the model may have run, and what to say."""
+
+
+def refusal(
+    status: int, code: object, message: object, headers: Mapping[str, str] | None = None, secret: str = ""
+) -> CallError:
+    """Return the CallError for a response that is not a success. `code` and `message` are taken from its body, if any.
+
+    Headers are never quoted, the message only if it cannot contain a key, and `secret` never.
+    """
+    error_code, is_broken = error_code_of(code, secret), status >= Status.INTERNAL_SERVER_ERROR
+    otherwise = "the provider fails" if is_broken else "the provider does not take the request"
+    outcome, may_have_run, what = _STATUSES.get(status, ("unavailable", False, otherwise))
+    is_filtered = error_code in _FILTERED or _FILTERED_TEXT in str(message)
+    outcome = "refused" if outcome == "unavailable" and is_filtered else outcome
+    may_have_run |= outcome == "refused" and error_code == "content_filter"  # Azure bills a prompt that it blocks
+    quote = quotable(message, secret) if status in _QUOTED else ""
+    is_about_request = status in _COMPLAINING and outcome != "refused"
+    return CallError(
+        outcome,
+        f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
+        LOST if may_have_run else FREE,
+        may_retry=not may_have_run and (is_broken or outcome == "throttled") and error_code != _NO_CREDIT,
+        retry_after_s=retry_delay_s(headers or {}, time.time_ns()),
+        complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
+    )
+
+
+def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = None, secret: str = "") -> CallError:
+    """Return the CallError for the body of an error, in any of the shapes that servers give it.
+
+    Gateways send errors with HTTP 200. The status is then the one in the body, or else that of a bad gateway.
+    """
+    error = _unwrapped(body)
+    fields, message = as_dict(error), " ".join(_messages(error))
+    if _CUT_OFF in message or str(fields.get("failed_generation")).startswith("max completion tokens"):
+        return CallError("unparsable", TOO_LONG, may_retry=True, is_cut_off=True)
+    if fields.get("code") in _BAD_OUTPUT:  # the model has run, so the call is not free
+        return CallError("unparsable", "The reply does not fit the form.", may_retry=True)
+    if status < Status.MULTIPLE_CHOICES:
+        named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
+        implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502
+        status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
+    return refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
+
+
+def unanswered(error: object, secret: str) -> CallError:
+    """Return the CallError for an error that a batch lists without an HTTP status. Such a request is not billed."""
+    error = _unwrapped(error)
+    code = error_code_of(as_dict(error).get("code") or as_dict(error).get("type"), secret)
+    detail = ["the batch has no answer", code, quotable(" ".join(_messages(error)), secret)]
+    return CallError("refused" if code in _FILTERED else "unavailable", ": ".join(filter(None, detail)), FREE)
+
+
+def _unwrapped(body: object) -> object:
+    error = body[0] if isinstance(body, list) and body else body
+    return error.get("error") or error if isinstance(error, dict) else error
+
+
+def _messages(error: object, depth: int = 0) -> Iterator[str]:
+    """Yield the texts of an error that say what is wrong, and not those that repeat the request or the reply."""
+    if isinstance(error, str):
+        yield error
+    elif depth < _MAX_DEPTH and isinstance(error, dict | list):
+        for inner in map(error.get, _MESSAGE_FIELDS) if isinstance(error, dict) else error:
+            yield from _messages(inner, depth + 1)
+
+
+def no_connection() -> CallError:
+    """Return the error of a call that never reached the provider. It costs nothing."""
+    return CallError("unavailable", "no connection to the provider", FREE, may_retry=True)
+
+
+def timed_out(within_s: float) -> CallError:
+    """Return the error of a call without a complete answer in time. The model may have run."""
+    return CallError("timeout", f"no whole answer within {within_s:.1f} s")
+
+
+def connection_lost() -> CallError:
+    """Return the error of a connection that broke after the question was sent. The model may have run."""
+    return CallError("unavailable", "the connection broke before the answer was whole")
+
+
+def unreadable() -> CallError:
+    """Return the error of a success with an unexpected body, such as a proxy's page. The model may have run."""
+    return CallError("unavailable", "the body of the answer is not what this kind of service sends")

@@ -1,0 +1,44 @@
+"""The web UI and the API as a part of a process that trades."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable
+
+from quorum.api.app import create_app
+from quorum.api.security.access import Access
+from quorum.api.served_books import Sources
+from quorum.api.server import server_of
+from quorum.schemas.errors import LogError
+from quorum.streams.event_log import EventLog
+from quorum.streams.supervision import Part, Turns
+
+TURN_S = 1.0
+
+
+class Page(Part):
+    """Serves the live books of a log."""
+
+    def __init__(
+        self, event_log: EventLog, access: Access, listener: socket.socket, show: Callable[[Sources], None]
+    ) -> None:
+        """`show` is called after each turn, in this thread, and may read the timelines."""
+        self._event_log, self._access, self._listener, self._show = event_log, access, listener, show
+
+    def turns(self) -> Turns:
+        """Serve. Raises LogError if the books can no longer be followed, so that a new part reads them again."""
+        sources = Sources(event_log=self._event_log)
+        server = server_of(create_app(sources, self._access), self._access)
+        with self._listener.dup() as listener, asyncio.Runner() as runner:
+            serving = runner.get_loop().create_task(server.serve([listener]))
+            try:
+                while not (serving.done() or sources.problem):
+                    yield 0
+                    runner.run(asyncio.wait([serving], timeout=TURN_S))
+                    self._show(sources)
+            finally:
+                server.should_exit = True
+                runner.run(asyncio.wait([serving]))
+            serving.result()
+            raise LogError(sources.problem)

@@ -1,0 +1,81 @@
+"""Progress of a backfill: a small file in the archive's folder `_backfill` that lists the completed spans."""
+
+from __future__ import annotations
+
+import msgspec
+
+from quorum.archive.importers.report import utc
+from quorum.archive.layout import source_digest
+from quorum.connectors.store.protocol import Store
+from quorum.connectors.store.ranges import merged
+from quorum.display.formats import parse_iso
+from quorum.schemas.errors import ArchiveError
+
+FOLDER = "_backfill"
+Span = tuple[int, int]
+"""A time from its start to before its end, in ns."""
+
+
+class BackfillRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """Data requested by a backfill."""
+
+    exchange: str
+    """ccxt's id of the exchange."""
+    symbol: str
+    """ccxt's symbol: `BTC/USDT`, `BTC/USDT:USDT`."""
+    kind: str
+    """`bars`, `trades` or `funding`."""
+    timeframe: str = ""
+    """Length of bars, such as `1m`."""
+    interval_ns: int = 0
+    instrument: str
+    """Key of the rows."""
+    since_ns: int
+    """Start of the requested time, compared with `observed_at`: for a bar, its close."""
+    until_ns: int
+
+    @property
+    def source(self) -> str:
+        """Name of the rows' source. It does not depend on the requested time."""
+        return f"backfill|{self.exchange}|{self.symbol}|{self.kind}|{self.timeframe}|{self.instrument}"
+
+    @property
+    def digest(self) -> str:
+        """Digest of the source in the names of its files."""
+        return source_digest(self.source)
+
+
+class State(msgspec.Struct, kw_only=True):
+    """Content of the state file. Times are ISO 8601 in UTC."""
+
+    source: str
+    exchange: str
+    symbol: str
+    instrument: str
+    timeframe: str
+    whole: list[tuple[str, str]] = []
+
+
+class CompletedSpans:
+    """The completed spans, in memory and in the archive."""
+
+    def __init__(self, store: Store, request: BackfillRequest) -> None:
+        """Read the state of an earlier backfill. Raises ArchiveError if the file is invalid."""
+        self._store, self._request = store, request
+        self._key = f"{FOLDER}/{request.kind}-{request.digest}.json"
+        data = store.get(self._key)
+        try:
+            state = msgspec.json.decode(data, type=State) if data else None
+            self.spans: list[Span] = merged([(parse_iso(lo), parse_iso(hi)) for lo, hi in state.whole]) if state else []
+        except (msgspec.MsgspecError, ValueError) as error:
+            where = f"{store.where}/{self._key}"
+            raise ArchiveError(
+                f"{where}: is not a backfill state ({error}); delete it to fetch everything again"
+            ) from None
+
+    def add(self, span: Span) -> None:
+        """Record that all rows of a span are in the archive."""
+        self.spans = merged([*self.spans, span])
+        about = {name: getattr(self._request, name) for name in State.__struct_fields__ if name != "whole"}
+        state = State(**about, whole=[(utc(lo), utc(hi)) for lo, hi in self.spans])
+        self._store.put(self._key, msgspec.json.format(msgspec.json.encode(state), indent=2) + b"\n")

@@ -1,0 +1,183 @@
+"""Finds out what kind of rows a table has, and maps its columns to the archive's: by `--map`, by their names, or else
+by their values.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from itertools import count, takewhile
+
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, fields_among, plain
+from quorum.archive.importers.column_types import floats, mostly, strings
+from quorum.archive.importers.dates import TIME_OF_DAY
+from quorum.archive.importers.headerless import named_by_values, time_column
+from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.report import printable
+from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.schemas.errors import ArchiveError
+
+CLOCK = "time_of_day"
+"""Column that completes a `ts` which has only the date."""
+OTHER = "other "
+"""What the name of each further column of a table of series begins with."""
+LEVEL = "level "
+"""Followed by a place in `QuoteTicked.depth`, the name of the column with that number."""
+REQUIRED = {
+    "bars": OHLC,
+    "quotes": ("bid", "ask"),
+    "trades": ("price", "size"),
+    "funding": ("rate",),
+    "news": ("title",),
+    "tweets": ("text",),
+    "actions": ("action",),
+    "series": (),
+}
+"""Columns besides a time that make a kind of row. A table is of the first kind that fits."""
+_STAND_INS = ("adjusted", "bid", "ask")
+_VOLUME_OF = re.compile("volume_(?!ma)")
+_WORDS = {name: field for field, names in SYNONYMS["bars"].items() for name in names if name[2:]}
+_LEVELS = (
+    "bid_px_{0:02} ask_px_{0:02} bid_sz_{0:02} ask_sz_{0:02}",
+    "bids[{0}].price asks[{0}].price bids[{0}].amount asks[{0}].amount",
+)
+"""Columns of a level of the order book at Databento and at Tardis."""
+Picked = dict[str, pa.ChunkedArray]
+"""Columns of a source under the names of `SYNONYMS`, and `ROW`. Their values are still those of the source."""
+
+
+def pick(table: pa.Table, batch: Batch) -> Picked:
+    """Return a file's columns under our names, and set the batch's kind. Raises ArchiveError if one is missing."""
+    wanted, mapping = batch.settings.kind, batch.settings.mapping
+    batch.used.add("mapping")
+    for field, name in mapping.items():
+        if name not in table.column_names:
+            raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
+    is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
+    told = (named_by_values(table) if is_unnamed else {}) | mapping
+    if levels := _levels(table):
+        told = dict(zip(("bid", "ask", "bid_size", "ask_size"), levels[0], strict=True)) | told
+    bars = _named("bars", table, told)
+    are_bars = bars.keys() >= set(OHLC)
+    table = table if _is_complete("bars", bars) else _stacked(table)
+    kinds = [kind for kind in REQUIRED if wanted == TOPIC_FOLDERS[kind] or (wanted == "auto" and kind != "series")]
+    found = {"bars": bars} if are_bars and "bars" in kinds else {kind: _named(kind, table, told) for kind in kinds}
+    kind = max(found, key=lambda each: (_is_complete(each, found[each]), len(found[each].keys() & REQUIRED[each])))
+    batch.report.kind, named = kind, found[kind]
+    if not _is_complete(kind, named):
+        missing = [field for field in REQUIRED[kind] if field not in named]
+        raise ArchiveError(
+            f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
+            f" --map {missing[0]}=COLUMN{', or use `quorum import series`' if wanted == 'auto' else ''}"
+        )
+    if unknown := mapping.keys() - {*SYNONYMS[kind], CLOCK, "symbol"}:
+        raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
+    names = set(map(plain, table.column_names))
+    flags = _snapshot_flags(table, named, batch) if kind == "trades" else {}
+    _find_times(table, named, batch)
+    if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
+        batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
+    picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
+    picked |= _depth(table, levels, batch) if kind == "quotes" and levels[1:] else flags
+    if kind == "series":
+        return picked | {OTHER + name: table[name] for name in table.column_names if name not in (ROW, *named.values())}
+    if "symbol" in picked and "series" in names:  # in India, a company's bonds have the symbol of its shares
+        series = next(strings(table[name]) for name in table.column_names if plain(name) == "series")
+        suffix = pc.replace_substring_regex(series, r"^\s*(?:EQ|B[EZ]|S[MT])\s*$|^\s*", "")
+        picked["symbol"] = pc.utf8_rtrim(pc.binary_join_element_wise(strings(picked["symbol"]), suffix, "-"), "-")
+    return picked
+
+
+def _snapshot_flags(table: pa.Table, named: dict[str, str], batch: Batch) -> Picked:
+    """Return `is_snapshot` and set the batch's kind, if what looks like trades are changes of an order book."""
+    names = {plain(name): name for name in table.column_names}
+    are_changes = names.keys() & {"update_id", "is_snapshot"}
+    if are_changes and "side" in named and mostly(table[named["side"]], "(?i)^(bid|ask)$"):
+        batch.report.kind, name = "quotes", names.get("is_snapshot")
+        return {"is_snapshot": table[name] if name else pa.chunked_array([pa.nulls(len(table))])}
+    if not batch.settings.mapping and (are_changes or {"order_id", "action"} <= names.keys()):
+        raise ArchiveError("contains order book changes, but not of levels with the side bid or ask; import snapshots")
+    return {}
+
+
+def _levels(table: pa.Table) -> list[list[str]]:
+    """Return the columns of each level of an order book, best first."""
+    has = set(table.column_names).issuperset
+    return max(([*takewhile(has, (form.format(n).split() for n in count()))] for form in _LEVELS), key=len)
+
+
+def _depth(table: pa.Table, levels: list[list[str]], batch: Batch) -> Picked:
+    """Return the columns of the wanted levels behind the best."""
+    batch.used.add("depth")
+    batch.note(f"levels of the order book: {min(batch.settings.depth, len(levels))} of {len(levels)} (--depth)")
+    further = (name for level in levels[1 : batch.settings.depth] for name in level)
+    return {f"{LEVEL}{n}": table[name] for n, name in enumerate(further)}
+
+
+def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:
+    """Return the file's column for each of a kind's. A bar's volume may be named after its currency."""
+    columns = {plain(name): name for name in reversed(table.column_names) if name not in (ROW, *told.values())}
+    named = {field: columns.get(name, "") for field, name in fields_among(kind, tuple(columns))}
+    volumes = [name for key, name in reversed(columns.items()) if _VOLUME_OF.match(key)]
+    if kind == "bars" and volumes and not named["volume"]:  # of two, the smaller if the price is above 1
+        means = {name: pc.mean(floats(table[name])).as_py() or 0 for name in (*volumes[:2], named["close"]) if name}
+        named["volume"] = (min if means.get(named["close"], 1) >= 1 else max)(volumes[:2], key=means.__getitem__)
+    return {field: name for field, name in named.items() if name} | told
+
+
+def _is_complete(kind: str, named: dict[str, str]) -> bool:
+    if kind == "actions":
+        return not named.keys().isdisjoint(("action", "dividend", "split"))
+    others = (f"{each}_" for each in _STAND_INS if kind == "bars")
+    if kind == "bars" and "adjusted_close" in named and named.keys() >= set(OHLC[:3]):
+        return True
+    return any(all(prefix + field in named for field in REQUIRED[kind]) for prefix in ("", *others))
+
+
+def _stacked(table: pa.Table) -> pa.Table:
+    """Turn columns such as `AAPL.Open` and `Close MSFT` into rows with a symbol. Other tables stay as they are."""
+    groups: dict[str, dict[str, str]] = defaultdict(dict)
+    for name in table.column_names:
+        text = re.sub(r"[()',]", "", name)
+        cuts = [(text[: at.start()], text[at.end() :]) for at in re.finditer("[ ._]", text[:100])]
+        if splits := [(one, other) for cut in cuts for one, other in (cut, cut[::-1]) if plain(one) in _WORDS]:
+            field, symbol = max(splits, key=lambda split: len(split[0]))
+            groups[symbol][_WORDS[plain(field)]] = name
+    groups = {symbol: named for symbol, named in groups.items() if named.keys() >= set(OHLC)}
+    if not groups:
+        return table
+    others = table.drop_columns([name for named in groups.values() for name in named.values()])
+    parts = [
+        dict(zip(others.column_names, others.columns, strict=True))
+        | {field: strings(table[name]) for field, name in named.items()}
+        | {"symbol": pa.repeat(symbol, len(table))}
+        for symbol, named in groups.items()
+    ]
+    return pa.concat_tables(map(pa.table, parts), promote_options="default")
+
+
+def _find_times(table: pa.Table, named: dict[str, str], batch: Batch) -> None:
+    """Complete `named` with the column of the time, or with those of the date and the time of day."""
+    told, closed_at = batch.settings.mapping, named.pop("closed_at", "")
+    clocks = (name for name in table.column_names if plain(name) in CLOCKS and mostly(table[name], TIME_OF_DAY))
+    clock = named.get(CLOCK) or next((name for name in clocks if name != told.get("ts")), "")
+    if clock and named.get("ts") == clock:
+        named["ts"] = _named(batch.kind, table.drop_columns(clock), {}).get("ts", "")
+    if not named.get("ts") and closed_at:
+        named["ts"], batch.vendor = closed_at, batch.vendor._replace(dates_close=True)
+    if not named.get("ts") and "observed_at" not in named:
+        named["ts"] = "" if batch.kind in TEXT_KINDS else time_column(table)
+    if not named.get("ts") and ("ts" in named or batch.kind not in ("trades", "quotes")):
+        raise ArchiveError(f"no time column among {_list(table)}; name it with --map ts=COLUMN")
+    if clock and "ts" in named and CLOCK not in named:
+        whole = r"\d{9}|[ T](0?[1-9]|[12]\d):|:([1-5]\d|0[1-9])"
+        if not pc.any(pc.match_substring_regex(strings(table[named["ts"]]), whole)).as_py():
+            named[CLOCK] = clock
+
+
+def _list(table: pa.Table) -> str:
+    return printable(", ".join(name for name in table.column_names if name != ROW)) or "(none)"

@@ -1,0 +1,305 @@
+"""Reads corporate actions: from a list of them, or from the columns beside a file's bars.
+
+An action is stored at the start of its ex-date in UTC, or at local midnight if that is known and later. Both lie after
+the daily bar before, whether that ends with its session or with its day in UTC.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from fractions import Fraction
+from functools import cache
+from itertools import compress
+from math import log
+from typing import NamedTuple, cast, get_args
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from msgspec.structs import replace
+
+from quorum.archive.column_checks import Floats, Mask
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.column_mapping import Picked
+from quorum.archive.importers.column_types import is_text, strings, times
+from quorum.archive.importers.dates import as_iso
+from quorum.archive.importers.raw_tables import NO_ROWS, ROW
+from quorum.archive.importers.report import printable, utc
+from quorum.archive.importers.symbols import instruments, of_symbol
+from quorum.archive.layout import SCHEMAS, by_value
+from quorum.schemas.base import NS_PER_DAY, market_id
+from quorum.schemas.checks import EARLIEST_NS, check
+from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.schemas.events.actions import ActionKind, ActionTaken
+
+ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
+"""Columns of bars that show corporate actions."""
+LEAST_SPLIT = 1.24
+"""Smallest ratio by which an adjusted close tells a split. Less is taken as a dividend, which is worth the same."""
+CLEAR_SPLIT = 1.15
+"""Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
+FLOAT_NOISE = 2e-5
+"""Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
+_STORED = SCHEMAS["actions"].set(1, pa.field("key", pa.string()))
+
+
+class Told(NamedTuple):
+    """An action as a source tells it."""
+
+    key: str
+    at: int
+    action: str
+    value: float = 0.0
+    symbol: str = ""
+
+
+def action_id(key: str, action: str, at: int, source: str) -> str:
+    """Return the id of an action. It ends with its source, so that a replay can tell who told it."""
+    return f"{market_id(key, action, at // NS_PER_DAY)}/{source[:12]}"
+
+
+def order_of(event: ActionTaken) -> tuple[int, str, int]:
+    """Return the key that sorts actions in the order in which they take effect."""
+    return event.observed_at, event.key, get_args(ActionKind).index(event.action)
+
+
+def at_local_midnight(event: ActionTaken, zone: str) -> ActionTaken:
+    """Move an action that has only a date to the start of that day at its exchange."""
+    if event.observed_at % NS_PER_DAY:
+        return event
+    at = _in_utc(event.observed_at, zone)
+    return replace(event, occurred_at=at, observed_at=at)
+
+
+@cache
+def _in_utc(local: int, zone: str) -> int:
+    return int(times(pa.chunked_array([[local]], pa.timestamp("ns")), zone)[0].as_py())
+
+
+def shows_split(fall: float, ratio: float) -> bool:
+    """Return whether a price that was divided by `fall` is better explained with a split than without."""
+    return fall > 0 and abs(log(fall / ratio)) < abs(log(fall))
+
+
+def is_clear(ratio: float) -> bool:
+    """Return whether a split is too large for an ordinary move of the price to hide or to mimic."""
+    return abs(log(ratio)) > log(CLEAR_SPLIT)
+
+
+def simplest(ratio: float, error: float = 2e-4) -> float:
+    """Return the simplest ratio of whole numbers within a relative error, since sources round 1/3."""
+    if 0 < ratio < 1:
+        return 1 / simplest(1 / ratio, error)
+    near = (float(Fraction(ratio).limit_denominator(most)) for most in (1, 4, 20))
+    return next((each for each in near if abs(each - ratio) <= error * ratio), ratio)
+
+
+def distributions(dividends: Floats, gains: Floats) -> Floats:
+    """Return what a fund paid on each day. For some, Yahoo's dividends include the capital gains, so are never less."""
+    return dividends if (dividends >= gains).all() else dividends + gains
+
+
+def per_new_share(paid: Floats, ratios: Floats, implied: Floats, slack: Floats) -> Floats:
+    """Restate the dividends that Yahoo gives per old share on the day of a split, as its adjusted close `implied`."""
+    restated = paid / np.where(ratios > 0, ratios, 1)
+    return np.where(np.abs(restated - implied) <= slack, restated, paid)
+
+
+def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
+    """Return whether payouts exceed a tenth of the price `before`, yet it never fell by a quarter of them.
+
+    Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its closes by them.
+    It also misdates real ones by a day, so a fall by most of one in the bar before or after counts too.
+    """
+    falls = np.pad(before - low, 1)
+    return (paid > before / 10) & (falls[1:-1] < paid / 4) & (np.fmax(falls[:-2], falls[2:]) < paid * 0.75)
+
+
+def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
+    """Return the events of a source. Different dividends of one day add up. Raises ArchiveError."""
+    events: dict[str, ActionTaken] = {}
+    for key, at, action, value, symbol in dict.fromkeys(told):
+        name, what = action_id(key, action, at, source), f"the {action} of {key} on {utc(at)[:10]}"
+        if name in events and action != "dividend":
+            raise ArchiveError(f"{what} is there twice, with different values; keep one")
+        whole = float(f"{value + events[name].per_share:.12g}") if name in events else value
+        kind = cast("ActionKind", action)
+        events[name] = ActionTaken(
+            id=name, key=key, occurred_at=at, observed_at=at, action=kind, per_share=whole, symbol=symbol
+        )
+        try:
+            check(events[name])
+        except RefusedError as error:
+            raise ArchiveError(f"{what}: {error}; correct the file") from None
+    return list(events.values())
+
+
+def _table(told: Iterable[Told], batch: Batch) -> pa.Table:
+    events = events_of(told, batch.report.source_sha256)
+    return pa.table({name: [getattr(each, name) for each in events] for name in _STORED.names}, _STORED)
+
+
+def filled(batch: Batch, told: Iterable[Told]) -> Batch:
+    """Fill a batch with a list of actions. Raises ArchiveError."""
+    table = _table((each for each in told if each.at > EARLIEST_NS), batch)  # no prices can be stored before either
+    batch.report.kind, batch.report.rows_read = "actions", len(table) + batch.report.rows_dropped
+    batch.table = table.append_column(ROW, pa.array(range(1, len(table) + 1), pa.int64()))
+    return batch
+
+
+def actions_of(batch: Batch) -> pa.Table:
+    """Return the actions of a batch that has been examined, and count them in its report."""
+    table = batch.table
+    if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
+        told = [each for key, bars in by_value(table, "key") for each in _beside(key, bars, batch)]
+        table = _table(told, batch) if told else table
+    if "action" not in table.column_names:
+        return NO_ROWS
+    batch.report.actions = dict(sorted(Counter(table["action"].to_pylist()).items()))
+    return table.select(_STORED.names)
+
+
+# Lists
+
+
+def starts_of(days: pa.ChunkedArray, zone: str) -> list[int]:
+    """Return when actions with these ex-dates take effect, in ns."""
+    dates = pc.floor_temporal(times(days, "").cast(pa.timestamp("ns")), unit="day")
+    return list(pc.max_element_wise(times(dates, ""), times(dates, zone or "UTC")).to_pylist())
+
+
+def listed_actions(picked: Picked, batch: Batch) -> Iterator[Told]:
+    """Yield the actions of a table that has a column `action`, or one for each kind. Raises ArchiveError."""
+    picked = of_symbol(picked, batch)
+    days = as_iso(picked["ts"], None, batch)
+    if is_text(days.type):  # only the local date counts
+        days = pc.replace_substring_regex(days, r"^(\d{4}-\d\d-\d\d).*", r"\1")
+    elif getattr(days.type, "tz", None):
+        days = pc.local_timestamp(days)
+    batch.used.add("tz")
+    keys = instruments(picked, batch, len(days))[0].to_pylist()
+    cells = {name: strings(picked[name]).fill_null("") for name in (ROW, "action", "value", *ACTIONS) if name in picked}
+    for key, at, row in zip(keys, starts_of(days, batch.settings.tz), pa.table(cells).to_pylist(), strict=True):
+        number = row.pop(ROW)
+        if at is None:
+            raise ArchiveError(f"row {number}: its date cannot be read; write it as 2024-01-31")
+        is_list = "action" in row
+        for action, text in [(row["action"], row.get("value", ""))] if is_list else row.items():
+            try:
+                told = _told(key, at, action.strip().lower().replace("capital_gain", "dividend"), text.strip())
+            except (ValueError, ArithmeticError):
+                raise ArchiveError(
+                    f"row {number}: {printable(f'{action} {text}')!r} is no corporate action; write dividend 0.25,"
+                    " split 4:1, rename NEW, or delisting with or without a price"
+                ) from None
+            if is_list or told.value not in (0, told.action == "split"):
+                yield told
+
+
+def _told(key: str, at: int, action: str, text: str) -> Told:
+    if action not in get_args(ActionKind) or (action == "rename" and not text):
+        raise ValueError(action)
+    if action == "rename":
+        return Told(key, at, action, symbol=text if "@" in text else text + re.sub("^[^/@]*", "", key))
+    if action == "split":
+        new, _, old = re.sub(r"/|[- ]for[- ]", ":", text).partition(":")
+        return Told(key, at, action, float(new) / float(old) if old else simplest(float(new or 0)))
+    value = float(text or 0)
+    return Told(key, at, "bankruptcy" if action == "delisting" and text and not value else action, value)
+
+
+# Columns beside bars
+
+
+def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
+    """Say whether daily closes are adjusted. Those that are finer than any exchange quotes them have been computed."""
+    close = columns["close"].to_numpy(zero_copy_only=False)
+    if "dividend" in columns and len(paid := np.flatnonzero(columns["dividend"].to_numpy() > 0)) and paid[-1]:
+        close = close[: paid[-1]]  # later ones are never adjusted
+    with np.errstate(all="ignore"):
+        is_computed = np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3  # some are 32-bit floats
+    is_known = not is_own or batch.vendor.name == "Yahoo"  # yfinance drops `Adj Close` when it adjusts
+    if (is_own and "adjusted_close" in columns) or (columns.keys() & ACTIONS[1:3] and not (is_computed or is_known)):
+        batch.report.prices = "unadjusted"
+        batch.note("prices are not adjusted for dividends, so a replay pays those that the file shows")
+    elif batch.vendor.is_raw:
+        batch.report.prices = "raw"
+        batch.note("prices are as they were traded, so a replay needs their corporate actions")
+    elif is_computed or is_known:
+        batch.report.prices = "adjusted"
+        batch.note(f"prices {'are' if is_known else 'look'} adjusted for splits or dividends, so a replay applies none")
+    else:
+        batch.note("the file does not show whether its prices are adjusted for splits and dividends")
+
+
+def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
+    """Yield the actions that one instrument's bars show, except those that their prices include."""
+    at, close, noted = bars["observed_at"].to_numpy(), bars["close"].to_numpy(), batch.report.unmodeled
+    noted.setdefault(key, {})["dividends"] = []
+    if batch.report.prices == "adjusted":
+        return
+    read = {name: bars[name].to_numpy() for name in bars.column_names if name in ACTIONS}
+    shown = {name: np.where(np.isfinite(column), column, 0.0) for name, column in read.items()}
+    paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
+    paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
+    starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
+    differs, is_stated = np.zeros(len(starts), np.bool_), ~np.isin(ratios, (0, 1))
+    is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
+    if has_adjusted:
+        falls, noise = _adjustments(close, shown["adjusted_close"])
+        is_split, moves = np.abs(np.log(falls)) > log(LEAST_SPLIT), np.abs(falls - 1) > noise
+        if "dividend" in shown:
+            implied, slack = close[:-1] * (1 - 1 / falls), 2 * noise * close[:-1]
+            paid = per_new_share(paid, ratios, implied, slack)
+            differs = (paid > 0) & ~is_split & (np.abs(paid - implied) > slack + paid / 4)
+            differs &= (moves & ~is_split).any()
+            paid = np.where(moves | (paid < slack), paid, 0)
+        elif np.count_nonzero(moves & ~is_split & (falls < 1)) > 1 + np.count_nonzero(moves) // 10:
+            noted[key]["dividends"], batch.report.prices = at[1:][moves].tolist(), ""
+            batch.note(f"{key}: the adjusted close is no multiple of the close, so it tells no dividends or splits")
+            return
+        else:
+            is_paid = moves & (~is_stated if "split" in shown else ~is_split)
+            paid = np.where(is_paid, np.round(close[:-1] * (1 - 1 / falls), 6), 0)
+        for i in np.flatnonzero(is_split & (paid < close[:-1] / 10)).tolist() if "split" not in shown else ():
+            ratios[i] = simplest(falls[i], noise[i])
+    else:
+        falls = close[:-1] / (np.where(is_long, close[1:], bars["open"].to_numpy()[1:]) + paid)
+    worth = paid + close[:-1] * (1 - 1 / np.where(ratios > 0, ratios, 1))  # an inferred split may be such a dividend
+    unreal = ~is_stated & (close[:-1] > 0) & is_unreal(worth, close[:-1], bars["low"].to_numpy()[1:])
+    unreal &= ~is_long | (worth > close[:-1] / 3)  # a month's rise can hide less
+    paid, ratios = np.where(unreal, 0, paid), np.where(unreal, 0, ratios)
+    if times := [*compress(starts, differs | unreal)]:
+        noted[key]["doubtful"] = times
+        batch.note(f"{key}: the price or its adjustment contradicts {len(times)} dividends; check {utc(times[0])[:10]}")
+    splits = np.flatnonzero((ratios > 0) & (ratios != 1)).tolist() if batch.vendor.name != "Yahoo" else []
+    # Many sources list a split, and have divided the earlier prices by it. A small one follows the others.
+    clear = {i: shows_split(falls[i], ratios[i]) for i in splits if has_adjusted or is_clear(ratios[i])}
+    for i in splits:
+        if i not in clear and len(set(clear.values())) != 1:
+            noted[key].setdefault("unchecked", []).append(starts[i])
+        if clear.get(i, not clear or any(clear.values())):
+            yield Told(key, starts[i], "split", simplest(float(ratios[i])))
+    yield from (Told(key, starts[i], "dividend", float(paid[i])) for i in np.flatnonzero(paid > 0))
+
+
+def _adjustments(close: Floats, adjusted: Floats) -> tuple[Floats, Floats]:
+    """Return what corporate actions divided the price by before each bar but the first, and the error of rounding."""
+    if not (is_known := (adjusted > 0) & (close > 0)).all():
+        known = np.maximum.accumulate(np.where(is_known, np.arange(len(close)), is_known.argmax()))
+        close, adjusted = (np.where(is_known, each, 1.0)[known] for each in (close, adjusted))
+    factors = adjusted / close
+    falls, noise = factors[1:] / factors[:-1], FLOAT_NOISE + _rounding(adjusted)
+    if np.count_nonzero(
+        (falls < 1 - noise) & (falls > 1 / LEAST_SPLIT)
+    ):  # no dividend does that: closes are rounded too
+        noise += _rounding(close)
+    return falls, noise
+
+
+def _rounding(prices: Floats) -> Floats:
+    """Return the relative error in the ratio of successive prices, were they rounded to the decimals that they have."""
+    step = next((10.0**-n for n in range(2, 7) if (prices.round(n) == prices).all()), 0.0)
+    return step / 2 * (1 / prices[1:] + 1 / prices[:-1])

@@ -1,0 +1,117 @@
+"""Refuses an import before anything is written: if it would lose rows, mix symbols, or ignore an option."""
+
+from __future__ import annotations
+
+import numpy as np
+import pyarrow as pa
+
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.previous_imports import PreviousImports
+from quorum.archive.importers.report import CONFLICT, Report, printable, utc
+from quorum.archive.importers.settings import Settings, check_used
+from quorum.archive.layout import TEXT_KINDS
+from quorum.schemas.currencies import currency_of, is_same_money
+from quorum.schemas.errors import ArchiveError
+
+SAME_PRICE = 0.005
+"""Relative difference up to which two closes may be those of one instrument, as two vendors report it."""
+MAX_DIFFERING = 0.01
+"""Share of the bars that two files may disagree on, besides one, such as the last bar of the older download."""
+ANY_SYMBOL = ", or use --symbol '*' if they mean the same"
+
+
+_COMPARED = ["key", "occurred_at", "close"]
+
+
+class Vetting:
+    """Looks at the sources of one import in turn. Every method raises ArchiveError."""
+
+    def __init__(self, settings: Settings, previous: PreviousImports) -> None:
+        """Start without sources."""
+        self._settings, self._previous = settings, previous
+        self._used: set[str] | None = None
+        self._named: dict[str, Report] = {}
+        """The first source of each instrument that names its symbol."""
+        self._keys: set[str] = set()
+        self._bars: list[tuple[Report, set[str], pa.Table]] = []
+
+    def add(self, batch: Batch) -> None:
+        """Check a source that has been examined."""
+        report, table = batch.report, batch.table
+        self._used = batch.used | (self._used or set())
+        self._check_losses(report)
+        if report.symbol and len(report.keys) == 1 and not self._settings.symbol:
+            _check_currency(report)
+            first = self._named.setdefault(report.keys[0], report)
+            if first.symbol != report.symbol:
+                raise _mixed(
+                    report,
+                    report.keys[0],
+                    f"is of {report.symbol}, but {first.source} is of {first.symbol}",
+                    ANY_SYMBOL,
+                )
+        if report.kind == "bars" and table.num_rows:
+            own = table.select(_COMPARED)
+            for other, keys, closes in () if self._keys.isdisjoint(report.keys) else self._bars:
+                if not keys.isdisjoint(report.keys) and _overlap(report, other):
+                    _check_same(report, own, other.source, closes)
+            self._keys.update(report.keys)
+            self._bars.append((report, set(report.keys), own))
+
+    def finish(self) -> None:
+        """Check what follows from all sources together, and from the archive's sources that they do not replace."""
+        if self._used is not None:
+            check_used(self._settings, self._used)
+        staying = self._previous.bars_besides([report for report, _, _ in self._bars])
+        for report, keys, own in self._bars:
+            for earlier in staying:
+                if _overlap(report, earlier) and not keys.isdisjoint(earlier.keys):
+                    for table in self._previous.tables(earlier, _COMPARED):
+                        _check_same(report, own, f"the archive's {earlier.source}", table)
+
+    def _check_losses(self, report: Report) -> None:
+        losses, wanted = report.losses, report.rows_read - report.rows_outside
+        lost = sum(each.rows for each in losses.values())
+        if 100 * lost > self._settings.max_lost_pct * wanted:
+            reason, most = max(losses.items(), key=lambda item: item[1].rows)
+            allow = f", or accept the loss with --max-lost-pct {-(-100 * lost // wanted)}" if report.rows_kept else ""
+            remedy = "correct the file or the options"
+            if reason == CONFLICT:
+                remedy = "name what tells them apart with --map symbol=COLUMN or --map time_of_day=COLUMN"
+            raise ArchiveError(
+                f"{printable(report.source)}: {lost:,} of {wanted:,} rows would be lost, {most.rows:,} of them for one"
+                f" reason: {reason} ({most.example}); nothing was written, so {remedy}{allow}"
+            )
+
+
+def _check_currency(report: Report) -> None:
+    """Raise ArchiveError if the file's own symbol shows another currency than the name under which it is stored."""
+    own, stored = currency_of(report.symbol), currency_of(report.keys[0])
+    if report.kind not in TEXT_KINDS and own and stored and not is_same_money(own, stored):
+        raise ArchiveError(
+            f"{printable(report.source)}: {report.symbol} is quoted in {own}, but {report.keys[0]} in {stored}; nothing"
+            f" was written, so correct --instrument, or confirm it with --symbol {report.symbol}"
+        )
+
+
+def _overlap(one: Report, other: Report) -> bool:
+    return one.first <= other.last and other.first <= one.last
+
+
+def _check_same(report: Report, own: pa.Table, source: str, other: pa.Table) -> None:
+    """Raise ArchiveError if the bars that close at the same time show two different instruments."""
+    both = own.join(other.cast(own.schema), _COMPARED[:2], join_type="inner", right_suffix="2", use_threads=False)
+    differing = both.filter(~np.isclose(both["close"].to_numpy(), both["close2"].to_numpy(), rtol=SAME_PRICE, atol=0))
+    if len(differing) > 1 + MAX_DIFFERING * len(both):
+        key, at, here, there = differing.sort_by("occurred_at").slice(0, 1).to_pylist()[0].values()
+        raise _mixed(report, key, f"closes at {here:g} at {utc(at)}, but {source} at {there:g}")
+
+
+def _mixed(report: Report, key: str, how: str, otherwise: str = "") -> ArchiveError:
+    remedy = "--instrument '{file}/USD@venue' names each after its file"
+    if report.kind in TEXT_KINDS:
+        remedy = "leave out --key"
+    return ArchiveError(
+        f"{printable(f'{report.source} {how}')}, and both would be stored as {key}; nothing was written, so"
+        f" give each its own name ({remedy}){otherwise}"
+    )

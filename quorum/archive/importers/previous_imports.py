@@ -1,0 +1,179 @@
+"""Stores sources in an archive, in place of what earlier imports of them left. That is read once per command, because
+a command may import thousands of files.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+
+import msgspec
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.importers.report import Report, printable
+from quorum.archive.layout import TOPIC_FOLDERS, source_digest, write
+from quorum.archive.yearly_files import read_rows, shared_file, write_shared
+from quorum.connectors.files.atomic_writes import atomic_write
+from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError
+
+REPORTS = "_reports"
+"""Folder of the archive with the import reports. Readers skip it."""
+UNMODELED = "_unmodeled"
+"""Folder with a copy of each report that has `unmodeled` or `prices`, so that a replay need not read all the others."""
+Source = tuple[Report, pa.Table, pa.Table]
+"""The report of a source, its rows in the columns of the archive, and the corporate actions that it tells."""
+
+
+class PreviousImports:
+    """Reports and files of an archive's sources, kept up to date as sources are replaced."""
+
+    def __init__(self, root: Path) -> None:
+        """Reads nothing until it is needed."""
+        self._root, self._store = root, FolderStore(root)
+        self._reports: dict[str, dict[str, dict[Path, Report]]] = {}
+        self._files: dict[str, dict[str, set[str]]] = {}
+
+    def versions_of(self, report: Report) -> list[Report]:
+        """Return the reports of other versions of a file, for the same instrument.
+
+        Raises ArchiveError if a report of that kind cannot be read.
+        """
+        known = self._reports_of(report.kind)[report.path].values()
+        same = [each for each in known if each.source == report.source and not set(each.keys).isdisjoint(report.keys)]
+        return [each for each in same if name_of(each) != name_of(report)]
+
+    def bar_lengths(self) -> list[tuple[str, int]]:
+        """Return the instrument and the bar length in ns for every source of bars."""
+        reports = [each for known in self._reports_of("bars").values() for each in known.values()]
+        return [(key, report.interval_ns) for report in reports for key in report.keys if report.interval_ns]
+
+    def bars_besides(self, replacing: Sequence[Report]) -> list[Report]:
+        """Return the reports of the sources of bars that stay when these are imported."""
+        gone = {name_of(each) for report in replacing for each in (report, *self.versions_of(report))}
+        known = self._reports_of("bars").values() if replacing else ()
+        return [each for reports in known for each in reports.values() if name_of(each) not in gone]
+
+    def tables(self, report: Report, columns: list[str]) -> Iterator[pa.Table]:
+        """Yield some columns of each file of a source."""
+        files = self._files_of(report.kind)
+        own = files[_stem(report) + ".parquet"]
+        for key in sorted(own or files[shared_file(report.kind)]):
+            table = read_rows(self._store, key)
+            yield (table if own else table.filter(pc.equal(table["source"], _digest(report)))).select(columns)
+
+    def store(self, sources: Iterable[Source], most_bytes: int) -> Iterator[Report]:
+        """Write sources and their reports, and yield these. Daily bars are collected up to a size, to share files."""
+        waiting: list[Source] = []
+        size = 0
+        for report, table, actions in sources:
+            waiting.append((report, table, actions))
+            size += table.get_total_buffer_size()
+            if size > most_bytes or not _is_shared(report):
+                yield from self._store_together(waiting)
+                waiting, size = [], 0
+        yield from self._store_together(waiting)
+
+    def _store_together(self, sources: list[Source]) -> list[Report]:
+        kept = [(report, table) for report, table, _ in sources if table.num_rows]
+        older = [self.versions_of(report) for report, _ in kept]
+        same = [self._reports_of(report.kind)[report.path].get(self._path(report)) for report, _ in kept]
+        gone = {_digest(each) for each in chain(same, *older) if each and each.interval_ns >= NS_PER_DAY}
+        shared = {_digest(report): table for report, table in kept if report.interval_ns >= NS_PER_DAY}
+        years = write_shared(self._root, "bars", shared, gone) if shared or gone else Counter()
+        told = {_digest(report): actions for report, _, actions in sources if actions.num_rows}
+        if (gone := {_digest(each) for each in chain(same, *older) if each and each.actions}) or told:
+            years += write_shared(self._root, "actions", told, gone)
+        for (report, table), versions in zip(kept, older, strict=True):
+            keys = [] if _is_shared(report) else write(self._root, report.kind, table, name_of(report))
+            for version in versions:
+                self._remove(version)
+                report.notes.append(f"replaces an earlier import of this file ({version.rows_kept:,} rows)")
+            report.files = len(keys) or years[_digest(report)]
+            self._save(report, keys)
+        return [report for report, *_ in sources]
+
+    def _save(self, report: Report, files: Sequence[str]) -> None:
+        """Write a source's report, and delete those of its own files that are not in `files`."""
+        path = self._path(report)
+        copy = self._root / UNMODELED / path.name
+        copy.unlink(missing_ok=True)
+        for each in (path, copy) if report.unmodeled or report.prices else (path,):
+            each.parent.mkdir(exist_ok=True)
+            with atomic_write(each) as part:
+                part.write_bytes(msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n")
+        self._reports_of(report.kind)[report.path][path] = report
+        self._delete_files(report, files)
+
+    def _remove(self, report: Report) -> None:
+        """Delete a source's files and report."""
+        self._delete_files(report, ())
+        path = self._path(report)
+        path.unlink(missing_ok=True)
+        (self._root / UNMODELED / path.name).unlink(missing_ok=True)
+        self._reports_of(report.kind)[report.path].pop(path, None)
+
+    def _delete_files(self, report: Report, retained: Sequence[str]) -> None:
+        files, name = self._files_of(report.kind), _stem(report) + ".parquet"
+        for key in sorted(files[name] - set(retained)):
+            self._store.delete(key)
+        files[name] = set(retained)
+
+    def _path(self, report: Report) -> Path:
+        return self._root / REPORTS / f"{_stem(report)}.json"
+
+    def _reports_of(self, kind: str) -> dict[str, dict[Path, Report]]:
+        """Return the reports of a kind of row by the imported file's path."""
+        if kind not in self._reports:
+            known = self._reports[kind] = defaultdict(dict)
+            for path in sorted((self._root / REPORTS).glob(f"{kind}-*.json")):
+                try:
+                    report = msgspec.json.decode(path.read_bytes(), type=Report)
+                except UNREADABLE as error:
+                    raise ArchiveError(f"{path}: is not an import report ({error}); remove it") from None
+                if (report.kind, self._path(report)) != (kind, path):
+                    raise ArchiveError(f"{path}: does not match its own name; remove it")
+                known[report.path][path] = report
+        return self._reports[kind]
+
+    def _files_of(self, kind: str) -> dict[str, set[str]]:
+        """Return the keys of a kind's files by file name. Each source has its own file name."""
+        if kind not in self._files:
+            known = self._files[kind] = defaultdict(set)
+            for listed in self._store.list(f"{TOPIC_FOLDERS[kind]}/"):
+                known[listed.key.rpartition("/")[2]].add(listed.key)
+        return self._files[kind]
+
+
+def unmodeled_reports(store: Store) -> Iterator[Report]:
+    """Yield the reports of an archive that a replay must know. Raises ArchiveError."""
+    for listed in store.list(f"{UNMODELED}/"):
+        try:
+            yield msgspec.json.decode(store.get(listed.key) or b"", type=Report)
+        except UNREADABLE:
+            raise ArchiveError(f"{store.where}: {printable(listed.key)} is not an import report; remove it") from None
+
+
+def _stem(report: Report) -> str:
+    return f"{report.kind}-{_digest(report)}"
+
+
+def _digest(report: Report) -> str:
+    return source_digest(name_of(report))
+
+
+def _is_shared(report: Report) -> bool:
+    return report.interval_ns >= NS_PER_DAY or report.kind == "actions"
+
+
+def name_of(report: Report) -> str:
+    """Return a source's name, which depends on its content and not on its path, so that a file imported twice counts
+    once.
+    """
+    keys = report.keys if report.kind in ("bars", "trades", "quotes", "funding", "actions", "series") else []
+    return "|".join((report.source, report.source_sha256, *keys))

@@ -1,0 +1,302 @@
+"""Reads a file as tables with their original columns, plus each row's position in the file.
+
+Compression, file type, encoding, separator and header are told from the content. Rows that cannot be parsed (wrong
+number of fields, invalid JSON) are counted in the report, never silently skipped.
+"""
+
+from __future__ import annotations
+
+import bz2
+import csv
+import gzip
+import io
+import lzma
+import re
+import zipfile
+import zlib
+from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+from operator import methodcaller
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.csv as pa_csv
+import pyarrow.parquet as pq
+
+from quorum.archive.importers.column_names import KNOWN, plain
+from quorum.archive.importers.report import Report, printable
+from quorum.connectors.extras import not_installed
+from quorum.connectors.files.parquet import read_parquet
+from quorum.connectors.files.size_limits import check_unpacked, lines, unzipped
+from quorum.schemas import codec
+from quorum.schemas.errors import ArchiveError
+
+ROW = "#row"
+"""Column with a row's position in its file, counted from 1 without the header."""
+UNREADABLE = (OSError, EOFError, zlib.error, lzma.LZMAError, zipfile.BadZipFile, csv.Error, UnicodeError)
+"""Errors of reading a file that is missing, truncated or damaged."""
+NO_ROWS = pa.table({ROW: pa.array([], pa.int64())})
+"""Table of an empty file."""
+Progress = Callable[[int], None]
+"""Called with the number of bytes read since the last call."""
+SEPARATORS = ",;\t|"
+LEGACY_ENCODINGS = ("cp1252", "gb18030", "cp932", "cp949", "cp950", "cp1251", "cp1254", "latin-1")
+SAMPLE_BYTES, SAMPLE_LINES = 1 << 16, 30
+_BLOCK_BYTES = 1 << 22
+_PACKED: dict[bytes, Callable[[io.BytesIO], Any]] = {
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ": lzma.open,
+    b"\x28\xb5\x2f\xfd": lambda file: pa.CompressedInputStream(file, "zstd"),
+}
+_QUOTED = re.compile(r'"[^"]*"')
+_VALUE = re.compile(r"\W{0,2}\d[\d\W]*([TZKMBe][\d\W]*)*$")
+
+
+def members(path: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the unpacked content of a file, or of each file in a zip. Raises ArchiveError."""
+    data = path.read_bytes()
+    if path.suffix == ".gz" and not data.startswith(b"\x1f\x8b"):
+        raise OSError("it is not gzipped")
+    if not data.startswith(b"PK"):
+        yield path.name, _unpacked(data, path)
+        return
+    with zipfile.ZipFile(io.BytesIO(data)) as archive:
+        check_unpacked(path, sum(member.file_size for member in archive.infolist()), len(data))
+        if "[Content_Types].xml" in archive.namelist():
+            raise ArchiveError("is a workbook; save its sheet as CSV")
+        for name in sorted(archive.namelist()):
+            if not re.search(r"/$|(^|/)(\.|__|readme|licen[cs]e)|\.(pdf|html|md)$", name, re.IGNORECASE):
+                try:
+                    yield name, unzipped(archive, name, path)
+                except RuntimeError as error:  # encrypted
+                    raise zipfile.BadZipFile(error) from None
+
+
+def _unpacked(data: bytes, path: Path) -> bytes:
+    for magic, opened in _PACKED.items():
+        if data.startswith(magic):
+            stream, content = opened(io.BytesIO(data)), io.BytesIO()
+            while content.write(stream.read(_BLOCK_BYTES)):
+                check_unpacked(path, content.tell(), len(data))
+            return content.getvalue()
+    return data
+
+
+def read_table(data: bytes, path: Path, report: Report) -> pa.Table:
+    """Read a file's content, and state its type in the report. Columns without names are called 1, 2, 3 and so on.
+
+    Raises ArchiveError, ArrowException and `UNREADABLE`.
+    """
+    if data.startswith(b"PAR1") or path.suffix == ".parquet":
+        report.format = "Parquet"
+        flat = [field.name for field in pq.read_schema(pa.BufferReader(data)) if not pa.types.is_nested(field.type)]
+        return _decoded(read_parquet(data, path, flat))
+    if data.startswith(b"ARROW1"):
+        report.format = "Feather"
+        return _decoded(_feather(data, path))
+    if data.startswith(b"DBN") and not data[3:4].isalpha():
+        report.format = "DBN"
+        return _csv(_from_dbn(data), report)
+    if re.match(rb"(\xef\xbb\xbf)?\s*(\{|\[\s*[\[\]{\d\"])", data):
+        report.format = "JSON"
+        return _json(data.removeprefix(BOM_UTF8), path, report)
+    data, encoding = _as_utf8(data)
+    report.format = f"CSV in {encoding}" if encoding else "CSV"
+    return _csv(data, report) if data and not data.isspace() else NO_ROWS
+
+
+def with_positions(table: pa.Table) -> pa.Table:
+    """Return a table with the column `ROW`."""
+    return table.append_column(ROW, pa.array(np.arange(1, table.num_rows + 1)))
+
+
+def _feather(data: bytes, path: Path) -> pa.Table:
+    file, batches, size = pa.ipc.open_file(data), [], 0
+    for place in range(file.num_record_batches):
+        batches.append(file.get_batch(place))
+        check_unpacked(path, size := size + batches[-1].nbytes, len(data))
+    return pa.Table.from_batches(batches, file.schema)
+
+
+def _decoded(table: pa.Table) -> pa.Table:
+    for place, field in enumerate(table.schema):
+        if pa.types.is_dictionary(field.type):
+            table = table.set_column(place, field.name, table[place].cast(field.type.value_type))
+        elif pa.types.is_string_view(field.type):
+            table = table.set_column(place, field.name, table[place].cast(pa.string()))
+    return with_positions(table.rename_columns(_distinct(table.column_names)))
+
+
+def _from_dbn(data: bytes) -> bytes:
+    """Convert Databento's binary encoding to its CSV."""
+    try:
+        import databento_dbn as dbn  # noqa: PLC0415 - an extra
+    except ImportError:
+        raise ArchiveError(not_installed("databento-dbn", "databento")) from None
+    text = io.BytesIO()
+    try:
+        transcoder = dbn.Transcoder(text, dbn.Encoding("csv"), dbn.Compression("none"), map_symbols=True)
+        transcoder.write(data)
+        transcoder.flush()
+    except (dbn.DBNError, ValueError) as error:
+        raise OSError(error) from None
+    if transcoder.buffer():
+        raise EOFError("it ends within a record")
+    return text.getvalue()
+
+
+def _as_utf8(data: bytes) -> tuple[bytes, str]:
+    """Return text as UTF-8, with the encoding that it had instead. That is the one which shows most known names."""
+    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[1:4:2] == b"\0\0":
+        return data.decode("utf-16").encode(), "UTF-16"
+    data = data.removeprefix(BOM_UTF8)
+    with suppress(UnicodeError):
+        return data if data.isascii() else data.decode().encode(), ""
+    if b"\0" in data[:SAMPLE_BYTES]:
+        raise ArchiveError("is not CSV, JSON, Parquet, Feather or DBN; convert it to one of these")
+
+    def known(encoding: str) -> int:
+        return _known(re.split(f"[{SEPARATORS}\n]", data[:2_000].decode(encoding, "replace")))
+
+    for encoding in sorted(LEGACY_ENCODINGS, key=known, reverse=True):
+        with suppress(UnicodeError):
+            return data.decode(encoding).encode(), encoding
+    raise AssertionError  # latin-1 decodes anything
+
+
+def _known(cells: Sequence[str]) -> int:
+    return sum(plain(cell) in KNOWN for cell in cells if not cell[-1:].isdigit() or "_" in cell)
+
+
+def _is_data(cells: Sequence[str]) -> bool:
+    return 3 * sum(bool(_VALUE.match(cell.strip())) for cell in cells) > sum(map(bool, cells))
+
+
+def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
+    """Return the separator, the number of lines before the data, and the names of the columns.
+
+    The header is the line with most known names. Lines before it are titles, and those around it may name symbols.
+    """
+    bare = [_QUOTED.sub("", line) for line in sample if line.strip()]
+    counts = {each: sorted(map(methodcaller("count", each), bare))[len(bare) // 2] for each in ";\t|,"}
+    separator = next((each for each, count in counts.items() if count > 1), max(counts, key=counts.__getitem__))
+    in_header = max(counts, key=bare[0].count)
+    if _known(bare[0].split(in_header)) > 1 or not any(counts.values()):  # texts may contain any separator
+        separator = in_header if in_header in bare[0] else " " if len(bare[-1].split()) > 2 else ","  # noqa: PLR2004
+    if separator == " " and all("  " in line.strip() for line in bare[len(bare) // 2 :]):
+        raise ArchiveError("its columns are aligned with spaces, as in a printed table; save it as CSV")
+    rows = [[*map(str.strip, next(csv.reader([line], delimiter=separator), []))] for line in sample]
+    start = next((n for n, row in enumerate(rows) if len(row) > 1 and _is_data(row)), len(rows))
+    width = Counter(map(len, filter(None, rows[start:]))).most_common(1)[0][0] if start < len(rows) else 0
+    if not width and rows[0]:  # texts, or a header alone
+        return separator, 1, rows[0]
+    split = [row if len(row) > 1 else re.split(r"[\s,;]+", "".join(row)) for row in rows[:start]]
+    place = max(range(start), key=lambda n: (_known(split[n]), len(split[n]) == width), default=None)
+    if place is None or (width and _known(split[place]) < 2 and len(split[place]) != width):  # noqa: PLR2004
+        return separator, start, [""] * width
+    names, end = split[place], place + 1
+    for n in range(max(place - 1, 0), min(place + 3, start)):  # pandas writes a line for each level of its columns
+        if n != place and len(row := rows[n]) == len(names) and plain(row[0]) in ("ticker", "symbols", "symbol", ""):
+            names, end = ["", *map(" ".join, zip(names[1:], row[1:], strict=True))], max(end, n + 1)
+        elif n == end and len(row) == len(names) and not any(row[1:]):
+            names, end = [row[0], *names[1:]], n + 1
+    if width == len(names) + 1 and all(len(row) != len(names) for row in rows[start:]):
+        names = [*names, ""] if not rows[start][-1] else ["", *names]  # a separator at the end, or R's row names
+    return separator, end, names[:width] if width and not any(names[width:]) else names
+
+
+def _csv(data: bytes, report: Report) -> pa.Table:
+    """Read every column as text. The mapping decides later which are numbers and times."""
+    sample = [line[0] for line in islice(re.finditer(rb"[^\r\n]*(?:\r\n?|\n)|.+", data[:SAMPLE_BYTES]), SAMPLE_LINES)]
+    separator, start, names = _layout([line.decode(errors="replace").rstrip("\r\n") for line in sample])
+    names, body = _distinct(names), pa.py_buffer(data)[sum(map(len, sample[:start])) :]
+    skipped: list[pa_csv.InvalidRow] = []
+
+    def skip(row: pa_csv.InvalidRow) -> str:
+        skipped.append(row)
+        return "skip"
+
+    if not body.size:
+        return NO_ROWS
+    table = pa_csv.read_csv(
+        body,
+        read_options=pa_csv.ReadOptions(column_names=names, use_threads=False),
+        parse_options=pa_csv.ParseOptions(delimiter=separator, newlines_in_values=True, invalid_row_handler=skip),
+        convert_options=pa_csv.ConvertOptions(
+            column_types=dict.fromkeys(names, pa.string()), null_values=[""], strings_can_be_null=True
+        ),
+    )
+    count = table.num_rows + len(skipped)
+    for row in skipped:
+        if row.number == count and row.actual_columns == 1 and not re.match(r"\W*\d", row.text):
+            report.notes.append(f"the last line is no data: {printable(row.text)}")
+        else:
+            report.drop(f"expected {len(names)} fields, as in the header", 1, f"row {row.number}: {row.text}")
+    places = np.delete(np.arange(1, count + 1), np.array([row.number - 1 for row in skipped], np.int64))
+    return table.append_column(ROW, pa.array(places))
+
+
+def _distinct(names: Sequence[str]) -> list[str]:
+    """Call a column without a name by its position, and add the position to a name that is taken."""
+    found = {ROW: None}
+    for place, name in enumerate(names, 1):
+        own = name or str(place)
+        while own in found:
+            own += f"#{place}"
+        found[own] = None
+    return list(found)[1:]
+
+
+def _json(data: bytes, path: Path, report: Report) -> pa.Table:
+    """Read JSON lines, or the rows in one JSON value."""
+    whole = _rows_in(try_decode(data))
+    records: dict[int, dict[str, Any]] = {}
+    for row, each in enumerate(lines(io.BytesIO(data), path) if whole is None else whole, 1):
+        record = try_decode(each) if whole is None else each
+        if isinstance(record, dict | list):
+            records[row] = record if isinstance(record, dict) else {str(n): cell for n, cell in enumerate(record, 1)}
+        elif record is not None:
+            report.drop("not a JSON object", 1, f"row {row}: {record}")
+        elif each and each.strip():
+            report.drop("not valid JSON", 1, f"row {row}: {each.decode('utf-8', 'replace')}")
+    if not records and report.dropped:
+        raise ArchiveError("is neither JSON lines nor one JSON array")
+    return record_table(list(records.values()), list(records))
+
+
+def _rows_in(value: object, depth: int = 3) -> list[Any] | None:
+    """Return the rows of a JSON array, or the longest array of rows in an answer such as `{"results": [...]}`."""
+    if isinstance(value, list):
+        return value if all(isinstance(each, dict | list) for each in value[:1]) else None
+    if not isinstance(value, dict) or not depth or {"text", "full_text", "title", "headline"} & value.keys():
+        return None
+    return max(filter(None, (_rows_in(each, depth - 1) for each in value.values())), key=len, default=None)
+
+
+def record_table(records: Sequence[dict[str, Any]], rows: Sequence[int]) -> pa.Table:
+    """Return the table of records with their positions in the file."""
+    names = list(dict.fromkeys(name for record in records for name in record if name != ROW))
+    arrays = [_array([record.get(name) for record in records]) for name in names]
+    return pa.table([*arrays, pa.array(rows, pa.int64())], names=[*names, ROW])
+
+
+def try_decode(data: bytes | msgspec.Raw, shape: Any = Any) -> Any:  # noqa: ANN401 - a value of that shape
+    """Decode JSON. Returns None if the data is not valid JSON or has another shape."""
+    try:
+        return msgspec.json.decode(data, type=shape)
+    except codec.UNREADABLE:
+        return None
+
+
+def _array(values: list[Any]) -> pa.Array:
+    try:
+        return pa.array(values)
+    except (pa.ArrowInvalid, pa.ArrowTypeError, OverflowError):  # mixed types: keep each value as text
+        return pa.array([None if value is None else str(value) for value in values])

@@ -1,0 +1,100 @@
+"""Elements of a chain of manifests: segments, merges, plans, and the head, which points to the end of the chain."""
+
+from __future__ import annotations
+
+from hashlib import sha256
+from typing import TypeVar
+
+import msgspec
+
+from quorum.connectors.store.protocol import Store
+from quorum.schemas.errors import StoreError
+
+S = TypeVar("S", bound=msgspec.Struct)
+
+
+class File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A data file."""
+
+    name: str
+    """Key in the store."""
+    sha256: str
+    bytes: int
+    rows: int
+
+
+class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A segment: the records [first, next) of a partition, and the files that contain them."""
+
+    v: int = 1
+    topic: str
+    partition: int
+    first: int
+    next: int
+    rows: int
+    """Number of records. It excludes offsets of transaction markers and of aborted records."""
+    observed_from: int
+    observed_to: int
+    """Earliest and latest `observed_at` of the events in ns; 0 if there are none."""
+    content_sha256: str
+    """Digest of the records, independent of their files: see `table_sha256s` of `archive.lake.kafka_record`."""
+    files: tuple[File, ...]
+    previous: str
+    """SHA-256 of the previous manifest; empty in the first."""
+
+
+class Compaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A completed merge of a partition's files into one."""
+
+    v: int = 1
+    topic: str
+    partition: int
+    number: int
+    into: File
+    replaced: tuple[File, ...]
+    previous: str
+    """SHA-256 of the previous compaction; empty in the first."""
+
+
+class Merge(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A merge in progress."""
+
+    into: str
+    replaced: tuple[File, ...]
+
+    @property
+    def names(self) -> list[str]:
+        """Keys of all its files. Until the merge is complete, each may or may not exist."""
+        return [self.into, *(file.name for file in self.replaced)]
+
+
+class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """End of the segment in progress."""
+
+    next: int
+
+
+class Head(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Pointer to the newest manifest."""
+
+    manifest: str
+    """Key in the store."""
+    sha256: str
+
+
+def digest_of(data: bytes) -> str:
+    """Return the SHA-256 by which a manifest refers to the previous one."""
+    return sha256(data).hexdigest()
+
+
+def file_of(name: str, data: bytes, rows: int) -> File:
+    """Return the description of a data file."""
+    return File(name, digest_of(data), len(data), rows)
+
+
+def read_link(store: Store, key: str, data: bytes, kind: type[S]) -> S:
+    """Decode an element of a chain. Raises StoreError if it is invalid."""
+    try:
+        return msgspec.json.decode(data, type=kind)
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StoreError(f"{store.where}/{key}: is not a valid {kind.__name__.lower()}: {error}") from None

@@ -1,0 +1,340 @@
+"""An archive as a replay reads it: market rows as frames, texts and commands as events, all in the total order.
+
+Data is read lazily, in memory that does not grow with the archive, and validated by the rules of `schemas.checks`. The
+first violation stops the replay with an error that names the file, the row, the field and the value.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections import deque
+from collections.abc import Generator, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import cached_property
+from hashlib import sha256
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+from msgspec.structs import replace
+
+from quorum.agents.common.actions import splits_among, without_splits
+from quorum.agents.common.frame import Columns, Frame, Published
+from quorum.archive.importers.previous_imports import UNMODELED, unmodeled_reports
+from quorum.archive.importers.report import Report
+from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
+from quorum.archive.reader.coarse_bars import CoarseBarFilter
+from quorum.archive.reader.corporate_actions import Actions
+from quorum.archive.reader.event_reader import RANKS, read_events
+from quorum.archive.reader.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
+from quorum.archive.reader.listing import ALWAYS
+from quorum.archive.reader.locate import Root, file_sequences, find_files, journal_files, root_of
+from quorum.archive.reader.merge import Deduplicator, Stream, merge
+from quorum.archive.reader.prefetching import prefetch
+from quorum.archive.reader.refused_records import counted, read_refused, without
+from quorum.archive.reader.row_groups import RowFilter, in_batches
+from quorum.archive.reader.row_reader import RowReader
+from quorum.archive.reader.rows import Rows
+from quorum.archive.reader.series import SERIES, may_read_series, read_series
+from quorum.archive.reader.session_closes import SessionCloses
+from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.runtime import jit
+from quorum.schemas.base import MARKET, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.topics import TOPIC_OF
+
+GROUP_BYTES = 1 << 20
+"""Approximate size of a group of small files that are read together, which saves the cost per call."""
+AHEAD = 2
+"""Number of groups per sequence to read ahead. A third would push them out of the CPU cache."""
+SAMPLE_ROWS = 1_000
+"""Number of rows from which the size of the whole time span is estimated."""
+ROWS_PER_INSTRUMENT = 32_768
+"""Rows to read at once for each instrument of a small book. More would mostly cost memory."""
+BUFFERED_ROWS = 2 * READ_ROWS
+"""Rows to read at a time, divided among all file sequences."""
+MOST_SHARES = 128
+"""Most parts into which they are divided. With smaller ones, the calls would cost far more than the rows."""
+
+
+class NoMarketDataError(ArchiveError):
+    """An archive has no row of a book's instruments in a time span."""
+
+
+class Input(msgspec.Struct, frozen=True):
+    """All files of one kind that a replay read."""
+
+    path: str
+    kind: str
+    files: int
+    bytes: int
+    sha256: str
+    """SHA-256 of the lines `SHA-256  NAME` of the files, sorted by name."""
+
+
+def open_archive(
+    path: Place, book: Book, start_ns: int | None = None, end_ns: int | None = None, *, named_at: int = 0
+) -> Archive:
+    """Open an archive, or a single file in archive columns, for a book.
+
+    Only events observed from `start_ns` to before `end_ns` are read. Raises ArchiveError if there is no archive, or if
+    it has no row of the book's instruments. Their ids are those of the time `named_at`, or else of the start.
+    """
+    start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
+    root = Root(path)
+    stored = SessionCloses(book).stored_span(start, end)
+    refused = read_refused(root, *stored)
+    archive = Archive(root, without(find_files(root, *stored), refused), book, start, end, named_at=named_at)
+    archive.refused = counted(refused, archive.instruments)
+    archive.has_session = bool(journal_files(root, book.name, start, end))
+    archive.require_instruments()
+    return archive
+
+
+class Archive:
+    """An archive, read for one book; see `open_archive`.
+
+    Each call of `frames`, `texts` or `control` starts again from the beginning.
+    """
+
+    def __init__(
+        self,
+        root: Place | Root,
+        files: Sequence[SourceFile],
+        book: Book,
+        start_ns: int,
+        end_ns: int,
+        *,
+        named_at: int = 0,
+    ) -> None:
+        self._root = root_of(root)
+        self.root = self._root.place
+        self.instruments = tuple(instrument.id for instrument in book.instruments)
+        self.dropped = 0
+        """Market rows that the last read skipped as exact duplicates of a recent row."""
+        self.contradicting = 0
+        """Market rows of a lake that the last read skipped because they contradict an earlier row with the same id."""
+        self.refused: dict[str, int] = {}
+        """Records of a lake that are skipped because the live system refused them, counted by reason."""
+        self.has_session = False
+        """Whether the lake contains the journal of the book's own live session for this time span."""
+        places = sorted(range(len(self.instruments)), key=lambda k: (book.instruments[k].traded, self.instruments[k]))
+        self._places = None if places == sorted(places) else np.array(places)
+        self._book = book = replace(book, instruments=tuple(book.instruments[k] for k in places))
+        """The book with its instruments as the rows of one moment come: those that it only reads first, then by id."""
+        self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
+        has_actions = not self._root.single_file and "actions" in self._root.folders
+        known = find_files(self._root, *ALWAYS) if has_actions else files
+        self.files = (*(f for f in files if f.kind != "actions"), *(f for f in known if f.kind == "actions"))
+        self._series_files: list[SourceFile] = []
+        """Those from before the start too, because a value holds until the next one."""
+        if may_read_series(book):
+            self._series_files = [
+                file for file in find_files(self._root, ALWAYS[0], end_ns, SERIES) if file.kind in SERIES
+            ]
+            self.files += tuple(
+                file for file in self._series_files if file.hi <= self._closes.stored_span(start_ns, end_ns)[0]
+            )
+        self.actions = Actions(book, known, lambda: self._reports, (start_ns, end_ns), named_at or start_ns)
+        self._row_filter = RowFilter(frozenset(self.actions.keys), *self._closes.stored_span(start_ns, end_ns))
+        self._reader = RowReader(self.actions.keys, self._row_filter, self._record_digest)
+        self._digests: dict[str, str] = {}
+        self._first_files: Iterator[SourceFile] = iter(())
+        """Kept, so that they are still fetched while the replay gets ready. It begins with the same files."""
+
+    def frames(self, batch_rows: int = READ_ROWS) -> Iterator[Frame]:
+        """Yield the market rows in the total order, in frames of at most `batch_rows`.
+
+        The sequence of rows does not depend on `batch_rows`. Raises ArchiveError at an invalid row.
+        """
+        dedup = Deduplicator(
+            tuple(each.id for each in self._book.instruments), of_lake=any(file.of_lake for file in self.files)
+        )
+        read, coarse_bars = 0, CoarseBarFilter(self._book)
+        has_ticks = any(file.kind != "bars" for file in self._market_files())
+        # Bars are read fast enough by one thread. With two, the allocator keeps up to 30 MB more.
+        with ThreadPoolExecutor(2 if has_ticks else 1, "archive") as pool:
+            for merged in map(coarse_bars.apply, dedup.read(lambda: merge(self._streams(pool)))):
+                read += len(merged)
+                if read >= SAMPLE_ROWS and len(merged):
+                    jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
+                rows = merged if self._places is None else merged.of(self._places[merged.instrument])
+                self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
+                for lo in range(0, len(rows), batch_rows):
+                    part = rows.at(slice(lo, lo + batch_rows))
+                    yield Frame(self.instruments, *Columns(*part.columns), series=self._series, depth=part.depth)
+
+    @cached_property
+    def _series(self) -> dict[str, Published]:
+        refused = read_refused(self._root, ALWAYS[0], self._end_ns) if self._series_files else []
+        return read_series(without(self._series_files, refused), self.instruments, self._end_ns)
+
+    def series(self) -> Iterator[Event]:
+        """Return the numbers that were published in the time span as events. A replay gets them with its frames."""
+        return self._events(("series",), frozenset((MARKET, *self.instruments)))
+
+    def _ahead_of(self, now: int) -> float:
+        """Return the time after `now`, as a multiple of the time before it."""
+        first, last = self.span
+        return (last - now) / (now - first) if now > first else 0.0
+
+    def texts(self, since_ns: int = 0) -> Iterator[Event]:
+        """Return tweets and news in the total order, limited to the book's text keys if it names any."""
+        return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None, since_ns)
+
+    def funding(self) -> Iterator[Event]:
+        """Return the rates of the book's perpetuals from the first price on; an earlier one would start the run."""
+        keys = frozenset(each.id for each in self._book.instruments if each.kind == "perpetual")
+        return (rate for rate in (self._events(("funding",), keys) if keys else ()) if rate.observed_at >= self.span[0])
+
+    def corporate_actions(self) -> list[ActionTaken]:
+        """Return the corporate actions from the requested start on, or else from the first price on."""
+        return [
+            each
+            for each in self.actions.events
+            if each.observed_at >= (self._start_ns or self.span[0] - self._closes.reach_ns)
+        ]
+
+    def unsplit_frames(self, *, in_latest_shares: bool = False) -> Iterator[Frame]:
+        """Yield the frames as rules and models see them; see `without_splits`."""
+        splits = splits_among(self.corporate_actions())
+        return (without_splits(frame, splits, in_latest_shares=in_latest_shares) for frame in self.frames())
+
+    def control(self) -> Iterator[Event]:
+        """Return the commands to this book in the total order."""
+        return self._events(("control",), frozenset((self._book.name,)))
+
+    @cached_property
+    def span(self) -> tuple[int, int]:
+        """First and last `observed_at` of the market rows, used to measure progress. Raises ArchiveError."""
+        if not (files := self._market_files()):
+            self.require_instruments()
+        lo, hi = min(file.lo for file in files), max(file.hi for file in files)
+        edges = [extent(file) for file in files if file.lo == lo or file.hi == hi]
+        times = [time for edge in edges if edge for time in edge]
+        return max(self._start_ns, min(times)), min(self._end_ns, max(times))
+
+    @cached_property
+    def _reports(self) -> list[Report]:
+        root = self._root
+        return list(unmodeled_reports(root.opened[0])) if not root.single_file and UNMODELED in root.folders else []
+
+    @cached_property
+    def unmodeled(self) -> dict[str, dict[str, list[int]]]:
+        """What imports have noted in the time span, by instrument; see `Report.unmodeled` and `Actions.noted`."""
+        found = {key: dict(noted) for key, noted in sorted(self.actions.noted.items())}
+        span = range(self._start_ns, self._end_ns)
+        for report in self._reports:
+            for key in sorted(report.unmodeled.keys() & set(self.instruments)):
+                known = found.setdefault(key, {})
+                for kind, times in report.unmodeled[key].items():
+                    known[kind] = sorted({*known.get(kind, ()), *(at for at in times if at in span)})
+        return found
+
+    def inputs(self) -> list[Input]:
+        """Describe the archive's files in the time span, one entry per kind, with a digest of their contents.
+
+        Market data files that are ruled out by their statistics are omitted, because they are not read.
+        """
+        files = [
+            file
+            for file in self.files
+            if file.name in self._digests or file.kind not in MARKET_KINDS or not can_skip(file, self._row_filter)
+        ]
+        kinds = sorted({file.kind for file in files})
+        return [self._input(kind, [file for file in files if file.kind == kind]) for kind in kinds]
+
+    def require_instruments(self) -> None:
+        """Raise ArchiveError unless the archive has rows of one of the book's instruments, and of all its rates."""
+        found: set[str] = set()
+        pairs = {
+            self._book.instruments[k].id: currency for currency, legs in self._book.conversions.items() for k, _ in legs
+        }
+        self._first_files = prefetch(self._market_files(), self._row_filter)
+        for file in self._first_files:
+            found |= keys(file)
+            if not found.isdisjoint(self.actions.keys) and found.issuperset(pairs):
+                return
+        for pair in () if found.isdisjoint(self.actions.keys) else sorted(pairs.keys() - found):
+            raise NoMarketDataError(
+                f"{self.root}: has no prices of {pair} in this time span, so {pairs[pair]} cannot be converted into"
+                f" {self._book.currency}; import them"
+            )
+        held = f", only for {', '.join(sorted(found))}" if found else ""
+        raise NoMarketDataError(
+            f"{self.root}: has no market data for {', '.join(self.instruments)} in this time span{held}"
+        )
+
+    def _market_files(self) -> list[SourceFile]:
+        return [file for file in self.files if file.kind in MARKET_KINDS]
+
+    def _streams(self, pool: ThreadPoolExecutor) -> list[Stream]:
+        found = file_sequences(self._market_files())
+        most = min(READ_ROWS, ROWS_PER_INSTRUMENT * len(self.instruments))
+        read_rows = min(most, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
+        closes, span = self._closes, (self._start_ns, self._end_ns)
+        return [
+            Stream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))
+            for files in found
+        ]
+
+    def _read_ahead(self, sequence: Sequence[SourceFile], read_rows: int, pool: ThreadPoolExecutor) -> Iterator[Rows]:
+        """Yield the rows of consecutive files while threads read the next ones."""
+        waiting: deque[tuple[Iterator[Rows], Future[Rows | None]]] = deque()
+        groups = in_batches(prefetch(sequence, self._row_filter), lambda file: file.size, GROUP_BYTES)
+        while True:
+            while len(waiting) < AHEAD and (group := next(groups, None)):
+                source: Iterator[Rows] = map(self.actions.renamed, self._reader.rows(group, read_rows))
+                waiting.append((source, pool.submit(next, source, None)))
+            if not waiting:
+                return
+            source, future = waiting.popleft()
+            rows = future.result()
+            if rows is not None:
+                waiting.appendleft((source, pool.submit(next, source, None)))
+                yield rows
+
+    def _record_digest(self, file: SourceFile, data: pa.Buffer) -> None:
+        self._digests[file.name] = sha256(data).hexdigest()
+
+    def _events(self, kinds: tuple[str, ...], keys: frozenset[str] | None, since_ns: int = 0) -> Iterator[Event]:
+        files = [file for file in self.files if file.kind in kinds and file.hi >= since_ns]
+        return read_events(file_sequences(files), keys, max(self._start_ns, since_ns), self._end_ns)
+
+    def _input(self, kind: str, files: Sequence[SourceFile]) -> Input:
+        named = prefetch(sorted(files, key=lambda file: file.name), self._row_filter)
+        lines = [f"{self._digest(file)}  {file.name}\n" for file in named]
+        size = sum(file.size for file in files)
+        return Input(str(self.root), kind, len(files), size, sha256("".join(lines).encode()).hexdigest())
+
+    def _digest(self, file: SourceFile) -> str:
+        """Return the SHA-256 of a file.
+
+        For a large object that is not fully cached, this is the digest kept by its store. If the store has none, the
+        object is fetched whole, because an ETag is not a digest.
+        """
+        known = self._digests.get(file.name)
+        if known is None and file.mirror is not None and file.size > WHOLE_BYTES and not file.mirror.is_whole:
+            known = file.mirror.sha256()
+        if known is None:
+            with file.opened() as opened:
+                opened.fetch([(0, file.size)])
+                known = file_sha256(opened.path)
+        self._digests[file.name] = known
+        return known
+
+
+def archived_inputs(source: Archive) -> Generator[Event]:
+    """Merge an archive's texts, commands, funding rates and corporate actions in journal order.
+
+    Close it after a replay, which ends with the prices: the garbage collector may print an error when it does that.
+    """
+    yield from heapq.merge(
+        source.control(),
+        source.texts(),
+        source.funding(),
+        source.corporate_actions(),
+        key=lambda event: (event.observed_at, RANKS[TOPIC_OF[type(event)]]),
+    )

@@ -1,0 +1,71 @@
+"""The files that imported daily bars share, and corporate actions: one a year, since a source has few rows in it.
+
+Their column `source` has the digest that other files have in their name. Their content does not depend on the order in
+which the sources were written.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.layout import SCHEMAS, encoded
+from quorum.connectors.files.locks import lock_file
+from quorum.connectors.files.parquet import read_parquet
+from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.schemas.errors import ArchiveError
+
+SHARED = "shared"
+
+
+def shared_file(kind: str) -> str:
+    """Return the name of the shared files of `bars` or `actions`."""
+    return f"{kind}-{SHARED}.parquet"
+
+
+def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Collection[str]) -> Counter[str]:
+    """Replace the rows of sources, given by digest, and delete those of `gone`. Returns how many files each is in.
+
+    Raises ArchiveError and StoreError.
+    """
+    stored = SCHEMAS[kind].append(pa.field("source", pa.string()))
+    plain = stored.set(stored.get_field_index("key"), pa.field("key", pa.string()))
+    order = [(name, "ascending") for name in ("observed_at", "key", "number" if kind == "bars" else "id", "source")]
+    store, replaced = FolderStore(root), pa.array([*tables, *gone], pa.string())
+    new = pa.concat_tables([plain.empty_table().drop_columns("source"), *tables.values()]).combine_chunks()
+    sources = np.repeat(np.arange(len(tables)), [len(each) for each in tables.values()])
+    years = pc.year(new["observed_at"].cast(pa.timestamp("ns"))).to_numpy()
+    places = {f"{kind}/year={year}/{shared_file(kind)}": np.flatnonzero(years == year) for year in np.unique(years)}
+    counts, files = Counter[str](), dict[str, bytes]()
+    store.create(".lock", b"")
+    with (root / ".lock").open("rb") as lock:
+        lock_file(lock, wait=True)  # two imports at once would each lose the other's rows
+        known = {each.key for each in store.list(f"{kind}/") if each.key.endswith(f"/{shared_file(kind)}")}
+        for key in sorted(known | places.keys()):  # a year at a time, so that only one is held in several copies
+            own = places.get(key, np.arange(0))
+            if not (len(own) or pc.any(pc.is_in(read_rows(store, key, ["source"])[0], replaced)).as_py()):
+                continue
+            rows = new.take(own).append_column("source", replaced.take(sources[own]))
+            counts.update(replaced.take(np.unique(sources[own])).to_pylist())
+            if key in known:
+                old = read_rows(store, key, plain.names).cast(plain)
+                rows = pa.concat_tables([rows, old.filter(pc.invert(pc.is_in(old["source"], replaced)))])
+            files[key] = encoded(rows.sort_by(order).cast(stored)) if len(rows) else b""
+        store.put_all([(key, data) for key, data in files.items() if data])
+        for key in (key for key, data in files.items() if not data):
+            store.delete(key)
+    return counts
+
+
+def read_rows(store: Store, key: str, columns: list[str] | None = None) -> pa.Table:
+    """Read a file of an archive. Raises ArchiveError."""
+    try:
+        table = read_parquet(store.get(key) or b"", f"{store.where}/{key}", columns)
+        return table.select(columns) if columns else table
+    except (OSError, KeyError, pa.ArrowException):
+        raise ArchiveError(f"{store.where}/{key}: cannot be read; remove it") from None

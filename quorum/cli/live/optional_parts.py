@@ -1,0 +1,67 @@
+"""Adds to a live process what `streams` cannot know: the test venue, the web UI, and remarks on the terminal."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quorum.cli.options import SERVE_PORT
+from quorum.cli.printing import tell
+from quorum.cli.serve import announce
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
+from quorum.streams.event_log import EventLog
+from quorum.streams.hosting.process import Process
+from quorum.streams.monitoring.pages import LOCAL
+
+if TYPE_CHECKING:
+    from quorum.api.served_books import Sources
+
+
+def add_feeds(
+    process: Process, books: Sequence[Book], file: Path | None, url: str = "", moved_from: EventLog | None = None
+) -> None:
+    """Add the feeds of a file and those that the books imply. Raises FeedError if one cannot start."""
+    from quorum.connectors.feeds.from_instruments import TEST_VENUE, lacking_depth, unfed
+    from quorum.connectors.feeds.settings import load_feeds, secrets_of
+    from quorum.streams.processing.book_feeds import FeedPlan
+
+    given = load_feeds(file) if file else {}
+    process.hide(secret for settings in given.values() for secret in secrets_of(settings))
+    if ids := {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}:
+        from quorum.testkit.venue.show import continued_market
+
+        past = [each for each in (process.past, moved_from) if each]
+        given |= process.opened.enter_context(continued_market(books, ids, past))
+    plan = FeedPlan(given, url)
+    if lacking := plan.check(books, process.registry.books):
+        tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/paper.md)")
+    planned = plan.feeds(books)
+    for book in books:
+        for name in lacking_depth(book, planned):
+            tell(f"{book.name} reads depth, but the feed {name} has none; see docs/order-books.md")
+    process.add_feeds(books, plan, moved_from)
+
+
+def add_page(
+    process: Process, port: int | None, show: Callable[[Sources], None] = lambda _: None
+) -> Callable[[], None]:
+    """Add the web UI and the API on this machine, and return a function that prints their link.
+
+    Without a port, they take the usual one, or else a free one. Raises QuorumError if the address cannot be used.
+    """
+    from quorum.api.embedded_server import Page
+    from quorum.api.security.access import access_of
+    from quorum.api.server import listen
+
+    access = access_of(LOCAL, ())
+    try:
+        listener = listen(LOCAL, SERVE_PORT if port is None else port)
+    except QuorumError:
+        if port is not None:
+            raise
+        listener = listen(LOCAL, 0)
+    process.opened.enter_context(listener)
+    process.parts["page"] = lambda: Page(process.event_log, access, listener, show)
+    return lambda: announce(access, LOCAL, listener.getsockname()[1])

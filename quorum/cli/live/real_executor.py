@@ -1,0 +1,72 @@
+"""`quorum ops worker executor BOOK.yaml --venue NAME`: trades a book's real money on Kafka."""
+
+from __future__ import annotations
+
+import sys
+from contextlib import closing
+from typing import TYPE_CHECKING, NamedTuple
+
+import typer
+
+from quorum.cli.venue.options import chosen
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.connectors.venues.credentials import Credentials
+    from quorum.schemas.book.book import Book
+
+
+class AccountOptions(NamedTuple):
+    """What the operator said about the account."""
+
+    venue: str
+    url: str
+    confirm: str
+    cannot_withdraw: bool
+    shadow: bool
+
+
+def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
+    """Run the executor of one account until a signal stops it."""
+    from quorum.connectors.venues.adapter_choice import open_venue
+    from quorum.streams.executor.live_executor import require_safe
+    from quorum.streams.executor.worker import VenueExecutor
+    from quorum.streams.hosting.service import Service
+    from quorum.streams.journal.clock import SteadyClock
+    from quorum.streams.kafka.access_errors import await_rights
+    from quorum.streams.kafka.admin import create_topics
+    from quorum.testkit.shadow import run_shadow
+
+    name = chosen(book, options.venue)
+    credentials = confirmed_keys(book, options)
+    service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
+    kafka, health, clock = service.kafka, service.health, SteadyClock()
+    with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
+        require_safe(venue, cannot_withdraw=options.cannot_withdraw)
+        create_topics(kafka)
+        if options.shadow:
+            health.running("shadow")
+            run_shadow(kafka, book, name, venue, stopping)
+        elif await_rights(kafka, ["venue"], health, stopping):
+            VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)
+
+
+def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
+    """Return an account's keys. Raises QuorumError if real money is at stake and the book's name was not typed."""
+    from quorum.connectors.venues.credentials import credentials_of
+
+    typed, account = options.confirm, book.accounts[options.venue]
+    keys = credentials_of(account)
+    if account.testnet or options.shadow:
+        return keys
+    if not typed and sys.stdin.isatty():
+        typer.echo(
+            f"{book.name} will trade REAL MONEY in the account {account.name}{options.url and f' at {options.url}'}.\n"
+            f"Limits in {book.currency}: {account.max_order_notional:,f} per order, {account.max_position_notional:,f}"
+            f" per position, {account.max_daily_loss:,f} loss per day; {account.max_orders_per_day:,} entries per day.",
+            err=True,
+        )
+        typed = typer.prompt("Type the book's name to start", err=True)
+    if typed != book.name:
+        raise QuorumError("trading real money needs the book's name: type it when asked, or add --confirm NAME")
+    return keys

@@ -1,0 +1,154 @@
+"""How commands reach the live system: the connection, the running books, and sending a command to one."""
+
+from __future__ import annotations
+
+import os
+import socket
+import time
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+from quorum.cli.printing import fail, say
+from quorum.display.output import printable
+from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
+from quorum.runtime.command_envelope import envelope
+from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.agents.desk import Desk
+    from quorum.schemas.book.book import Book
+    from quorum.schemas.events.control import Command
+    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.event_log import EventLog
+    from quorum.streams.kafka.settings import Kafka
+
+NOT_YET = 7
+"""Exit code: the command was sent, but no sequencer has journaled it yet."""
+NOT_TAKEN = 5
+"""Exit code: the command is in the journal, but the book's desk has not processed it yet."""
+NOT_CLOSED = 6
+"""Exit code: the desk is closing orders and positions, but some are still open."""
+
+
+def cluster() -> Kafka:
+    """Read the QUORUM_KAFKA_* settings and configure human-readable logs. Raises KafkaError on an invalid setting."""
+    from quorum.streams.kafka.settings import kafka_from
+    from quorum.streams.monitoring import logs
+
+    kafka = kafka_from()
+    logs.configure_command(secrets=[kafka.password])
+    return kafka
+
+
+def is_kafka_chosen() -> bool:
+    """Return whether the environment names a cluster. Commands then go there, and never to a book of `quorum paper`."""
+    return any(os.environ.get(f"QUORUM_KAFKA_{name}") for name in ("BOOTSTRAP", "NAMESPACE"))
+
+
+def log_of(book: str) -> EventLog:
+    """Return the log of a live book: its embedded one if it has one and no cluster is chosen, or else Kafka's."""
+    return live_logs(book)[0]
+
+
+def live_logs(book: str = "") -> list[EventLog]:
+    """Return the logs that may have this book, or any book. There is at least one.
+
+    Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if one runs.
+    Raises QuorumError if the only embedded books have other names, or if there is neither one nor a Kafka client.
+    """
+    own: list[EventLog] = [*_embedded_logs(book)]
+    if own and (book or not _has_local_broker()):
+        return own
+    if book and (others := _embedded_logs("")) and not _has_local_broker():
+        raise QuorumError(f"no book {book!r} is running; running books: {', '.join(each.book for each in others)}")
+    if not is_kafka_chosen() and find_spec("confluent_kafka") is None:
+        from quorum.connectors.extras import not_installed
+        from quorum.streams.embedded.store import books_folder
+
+        lacking = not_installed("confluent_kafka", "live")
+        raise QuorumError(f"`quorum paper` has no book in {books_folder()}, and for books on Kafka, {lacking}")
+    return [*own, kafka_log()]
+
+
+def watched_logs() -> list[EventLog]:
+    """Return all live logs, then those of unfinished moves, whose books hold positions but run nowhere."""
+    from quorum.streams.embedded.log import EmbeddedLog
+
+    moving = EmbeddedLog.moving()
+    is_local = moving and not is_kafka_chosen() and not _has_local_broker()
+    return [*(_embedded_logs("") if is_local else live_logs()), *moving]
+
+
+def _embedded_logs(book: str) -> list[EmbeddedLog]:
+    if is_kafka_chosen():
+        return []
+    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.monitoring import logs
+
+    logs.configure_command()
+    return [each for each in [EmbeddedLog.of(book)] if each.has_book] if book else EmbeddedLog.all()
+
+
+def _has_local_broker() -> bool:
+    from quorum.streams.kafka.settings import Kafka
+
+    host, _, port = Kafka().bootstrap.rpartition(":")
+    with socket.socket() as probe:
+        return find_spec("confluent_kafka") is not None and probe.connect_ex((host, int(port))) == 0
+
+
+def running_book(name: str) -> Book:
+    """Return the settings of a running book. Raises QuorumError if there is none of that name."""
+    from quorum.streams.journal.registry import loaded_registry
+
+    return loaded_registry(log_of(name)).book(name)
+
+
+def running_desk(name: str) -> Desk | None:
+    """Return a running book's present state; None if it has not started. Raises QuorumError like `running_book`."""
+    from quorum.streams.ops.changes import present_state
+
+    running_book(name)
+    return present_state(log_of(name), name).running.desk
+
+
+def command_of(verb: str, book: str, operator: str, subject: str = "", /, **fields: object) -> Command:
+    """Return the event of a command. `subject` is the instrument, the model or the ID that it is about."""
+    from quorum.schemas.commands import COMMANDS
+
+    kind, field = COMMANDS[verb]
+    return kind(**envelope(book, verb, operator) | fields | ({field: subject} if field else {}))
+
+
+def send(event: Command, wait_s: float) -> int:
+    """Send a command, wait for its effect, report the result in one sentence, and return its journal entry.
+
+    Raises QuorumError if the command was refused. Exits with `NOT_YET`, `NOT_TAKEN` or `NOT_CLOSED` if time ran out.
+    """
+    from msgspec.structs import replace
+
+    from quorum.streams.ops.commands import command
+
+    event_log = log_of(event.key)
+    now = time.time_ns()  # a book refuses old commands, and a prompt or these imports may have taken long
+    done = command(event_log, replace(event, occurred_at=now, observed_at=now), wait_s)
+    sentence = done.sentence(event, wait_s)
+    if done.status == "refused":
+        raise QuorumError(sentence)
+    if done.status != "done":
+        fail(printable(sentence), code={"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status])
+    say(sentence)
+    return done.seq
+
+
+def money(*, is_testnet: bool) -> str:
+    """Return what a book's accounts hold. A drill's own books, seen from its shell, have play money too."""
+    is_drill = DRILL_ADDRESS in os.environ and os.environ.get("QUORUM_KAFKA_NAMESPACE", "").startswith(DRILL_PREFIX)
+    return "play money" if is_testnet or is_drill else "REAL MONEY"
+
+
+def kafka_log() -> EventLog:
+    """Return the log on the cluster that QUORUM_KAFKA_* names."""
+    from quorum.streams.kafka_log import KafkaLog
+
+    return KafkaLog(cluster())

@@ -1,0 +1,205 @@
+"""The outcomes of a sweep: the result of each setting, their ranking, and the settings that made no difference."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.trading_watch import Stop
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.parse import Scalar
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.trial_log import Trial
+
+Setting = dict[str, Scalar]
+"""Changed values, by their path in the book, such as `risk.order_pct`."""
+
+
+class VoteDay(NamedTuple):
+    """Sums over a day's questions. A stake is 1, -1 or 0, or a weight; a move is the return until the next question."""
+
+    questions: float
+    stake: float
+    move: float
+    earned: float
+    staked: float
+    """Size of the stakes on prices that moved."""
+    right: float
+    moved: float
+    rose: float
+
+    @classmethod
+    def of(cls, stake: float, move: float) -> VoteDay:
+        """Return the part of one question."""
+        size, earned = abs(stake), stake * move
+        return cls(1, stake, move, earned, size * (move != 0), size * (earned > 0), move != 0, move > 0)
+
+
+class Votes(msgspec.Struct, frozen=True):
+    """How a run's voters answered, and what followed."""
+
+    failed_share: float = 0.0
+    """Share of the answers that are missing, invalid or late."""
+    cost_usd: Decimal = Decimal(0)
+    days: tuple[VoteDay, ...] = ()
+
+
+class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+    """Result of one setting. `metrics` are those of docs/metrics.md; None if a metric has no value."""
+
+    setting: Setting
+    orders: int = 0
+    fills: int = 0
+    breakers: int = 0
+    """Number of times that a breaker tripped."""
+    fees: float = 0.0
+    end_equity: float = 0.0
+    metrics: dict[str, float | None] = {}
+    stopped: Stop | None = None
+    """When and why trading stopped; None if the book could trade to the end or never traded."""
+    unused: dict[str, str] = {}
+    """Settings that had no effect on the run, by path, with the reason."""
+    unfunded: tuple[str, ...] = ()
+    """Perpetuals that were held at a funding time without a rate."""
+    unmodeled: dict[str, str] = {}
+    """Caveats on what the run does not model or count, by kind."""
+    trades: int = 0
+    """Number of closed round trips."""
+    ends_open: bool = False
+    """Whether a position was open at the end."""
+    days: tuple[int, ...] = ()
+    """Days since 1970, to the end of the data even if trading stopped before."""
+    returns: tuple[float, ...] = ()
+    """The book's return on each of the days, as a fraction."""
+    market: tuple[float, ...] = ()
+    """The return of buy and hold on each of the days."""
+    warmed: bool | None = None
+    """Whether earlier data sufficed to warm the indicators; None if the run failed."""
+    trial: Trial | None = None
+    """The run's entry for `record_trials`."""
+    votes: Votes = Votes()
+    """Measured only in an arena."""
+    failure: str = ""
+    """Why the run failed. The other results are then invalid."""
+
+    @property
+    def traded_to_the_end(self) -> bool:
+        """Whether the book traded and could do so to the end of its run."""
+        return self.fills > 0 and self.stopped is None
+
+
+HOW_RANKED = "Ranked by end equity; a run that stopped trading early, or never traded, ranks below all others."
+_FIGURES = ("orders", "fills", "breakers", "fees", "end_equity", "metrics")
+
+
+def ranked(outcomes: Iterable[Outcome]) -> list[Outcome]:
+    """Sort the outcomes that did not fail, as `HOW_RANKED` describes."""
+    done = [outcome for outcome in outcomes if not outcome.failure]
+    return sorted(done, key=lambda outcome: (not outcome.traded_to_the_end, -outcome.end_equity))
+
+
+def _are_alike(outcomes: Sequence[Outcome]) -> bool:
+    first = outcomes[0]
+    return all(getattr(one, name) == getattr(first, name) for one in outcomes[1:] for name in _FIGURES)
+
+
+def without_effect(outcomes: Sequence[Outcome]) -> Iterator[str]:
+    """Yield a sentence for each parameter whose values all gave the same figures, with the reason if it is known."""
+    done = [outcome for outcome in outcomes if not outcome.failure]
+    for place in done[0].setting if done else ():
+        groups: dict[tuple[object, ...], list[Outcome]] = {}
+        for outcome in done:
+            others = tuple(value for name, value in outcome.setting.items() if name != place)
+            groups.setdefault(others, []).append(outcome)
+        if len(groups) < len(done) and all(map(_are_alike, groups.values())):
+            reasons = {outcome.unused.get(place, "") for outcome in done}
+            why = reasons.pop() if len(reasons) == 1 else ""
+            yield f"{place} changed nothing: {why or 'all its values gave the same figures'}."
+
+
+def sweep_caveats(outcomes: Sequence[Outcome]) -> Iterator[str]:
+    """Yield what to know before quoting a sweep. A caveat that several runs have is worded as for the best."""
+    yield from without_effect(outcomes)
+    yield from {kind: text for one in ranked(outcomes)[::-1] for kind, text in one.unmodeled.items()}.values()
+    for name in sorted({name for outcome in outcomes for name in outcome.unfunded}):
+        yield (
+            f"{name} was held at funding times without a rate, and paid nothing then; see"
+            " `quorum data download funding`."
+        )
+
+
+LEVELS = {"strategy.stop_atr": "stop", "strategy.target_atr": "target"}
+"""Settings that place the stop and target of an entry if the vote does not."""
+_METHOD_OF = {
+    "target_volatility_pct": "volatility",
+    "risk_per_trade_pct": "risk_per_trade",
+    "kelly_fraction": "kelly",
+    "min_kelly_trades": "kelly",
+}
+_LIMITS = ("max_position_pct", "max_exposure_pct", "max_order_notional", "max_orders_per_day", "max_price_age_s")
+
+
+class SettingsWatch:
+    """Tracks which settings a run used."""
+
+    def __init__(self) -> None:
+        """Start with no setting used."""
+        self._maker_fills = self._entries = 0
+        self._set_otherwise = dict.fromkeys(LEVELS, 0)
+        """Number of proposed entries whose level was set by the vote or the rule, by setting."""
+        self._met: set[str] = set()
+        """Limits that cut or refused an order, and breakers that tripped."""
+
+    def apply(self, event: Event) -> None:
+        """Process the next event; other types are ignored."""
+        if handler := _HANDLERS.get(type(event)):
+            handler(self, event)
+
+    def on_limit_met(self, event: BreakerTripped | TradeRejected) -> None:
+        self._met.add(event.rule if isinstance(event, BreakerTripped) else event.limit)
+
+    def on_trade_approved(self, event: TradeApproved) -> None:
+        self._met.update(clamp.limit for clamp in event.clamps)
+
+    def on_order_filled(self, event: OrderFilled) -> None:
+        self._maker_fills += event.liquidity == "maker"
+
+    def on_trade_proposed(self, event: TradeProposed) -> None:
+        if event.target != "flat":
+            self._entries += 1
+            for place, level in LEVELS.items():
+                self._set_otherwise[place] += getattr(event, f"{level}_price") is not None
+
+    def unused(self, book: Book) -> dict[str, str]:
+        """Return the settings that this run of the book did not use, each with the reason."""
+        found: dict[str, str] = {}
+        if not self._maker_fills:
+            found["venue.maker_bps"] = "no order rested at the venue, so every fill paid the taker fee"
+        if self._entries:
+            found |= {
+                place: f"every entry had its {LEVELS[place]} from the vote or the rule"
+                for place, count in self._set_otherwise.items()
+                if count == self._entries
+            }
+        if book.strategy.mode != "override":
+            found["strategy.override_confidence"] = f"strategy.mode is {book.strategy.mode}"
+        if book.risk.order_quantity is not None:
+            found["risk.order_pct"] = "risk.order_quantity fixes the size"
+        for setting, method in _METHOD_OF.items():
+            if method != book.risk.sizing:
+                found[f"risk.{setting}"] = f"risk.sizing is {book.risk.sizing}"
+        for rule, row in BREAKERS.items():
+            if rule not in self._met:
+                found[f"breakers.{row.setting}"] = "that breaker never tripped"
+        found |= {f"risk.{limit}": "no entry reached that limit" for limit in _LIMITS if limit not in self._met}
+        return found
+
+
+_HANDLERS = handlers_of(SettingsWatch)

@@ -1,0 +1,62 @@
+"""Reads a MATRIX.yaml and the books that it names."""
+
+from __future__ import annotations
+
+from functools import partial
+from itertools import chain, pairwise
+from pathlib import Path
+from typing import get_args
+
+import msgspec
+
+from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
+from quorum.connectors.store.protocol import place_of
+from quorum.research.experiments.folds import joined
+from quorum.research.experiments.matrix_schema import Matrix, RankBy
+from quorum.research.experiments.plan import BookFile, Plan, Window
+from quorum.research.experiments.sweep import MEASURING, check_comparable, settings_of
+from quorum.schemas.errors import BookError
+from quorum.storage.book.files import archive_of, build_book, read_settings
+from quorum.storage.book.overrides import check_not_varied, parse_vary
+from quorum.storage.time_span import parse_span
+
+
+def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
+    """Read a matrix, and apply `--set` to each of its books. Raises BookError with the file and the reason."""
+    try:
+        matrix = msgspec.convert(read_yaml(path), Matrix)
+        periods = _periods(matrix)
+        varied = {
+            name: parse_vary(f"{name}={values}")[1] if isinstance(values, str) else values
+            for name, values in matrix.parameters.items()
+        }
+        settings = settings_of(varied)
+        others = [*chain(matrix.search.parameters if matrix.search else (), *matrix.models.values())]
+        check_comparable(others)
+    except (InvalidFileError, msgspec.ValidationError, BookError) as error:
+        reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
+        hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/experiments.md"
+        raise BookError(f"{path}: {reason}; {hint}") from None
+    check_not_varied(overrides, [*varied, *others])
+    books, built = {}, []
+    for name in matrix.books:
+        file = path.parent / name
+        data = read_settings(file, overrides, matrix.archive or None)
+        book = build_book(data, file)
+        archive = place_of(matrix.archive) if matrix.archive else archive_of(book, file.absolute(), None)
+        if isinstance(archive, Path):  # workers may run in another folder
+            archive = (path.parent / archive).resolve()
+        books[name] = BookFile(data, partial(build_book, path=file), archive)
+        built.append(book)
+    for setting in MEASURING:
+        if len({getattr(book, setting) for book in built}) > 1:
+            raise BookError(f"{path}: its books differ in {setting}, so they are measured differently; use one value")
+    return Plan(path.stem, matrix, books, settings, joined(periods, list(books.values())), built[0].periods_per_year)
+
+
+def _periods(matrix: Matrix) -> tuple[Window, ...]:
+    spans = (parse_span(period.start, period.end, ("from", "to")) for period in matrix.periods)
+    periods = sorted(spans, key=lambda span: span[0] or 0)
+    if any(end is None or start is None or start < end for (_, end), (start, _) in pairwise(periods)):
+        raise BookError("periods overlap, so some days would count twice; end each before the next begins")
+    return tuple(Window(*span) for span in periods)

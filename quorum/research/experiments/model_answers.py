@@ -1,0 +1,109 @@
+"""Asks models for an experiment. Only the process that leads it asks, so one cap holds for any number of workers.
+
+All calls belong to one recording, which never ends. The cassette lists each call before it is made, so a resumed
+experiment knows what a killed one spent.
+"""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from pathlib import Path
+from uuid import uuid4
+
+from msgspec.structs import replace
+
+from quorum.connectors.models.budget import CappedBudget
+from quorum.replay.cassette.ask_models import InterruptedRecordingError, Recording
+from quorum.replay.cassette.find_questions import MOSTLY, Span, asked_outside, record_span, unanswered, unusable
+from quorum.replay.cassette.gateway import parameters_of
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.progress import asking_progress
+from quorum.research.experiments.result_store import Store
+from quorum.research.experiments.sweep import archive_settings, question_settings
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.voters import BudgetSettings
+from quorum.schemas.errors import BookError, QuorumError, StoppedError
+from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
+from quorum.storage.cassette import read_entries
+
+
+def asks(book: Book) -> bool:
+    """Return whether a book has models that must be asked before its replay."""
+    return book.on_unrecorded == "ask" and bool(asked_outside(book))
+
+
+def questions(book: Book, span: Span) -> tuple[object, ...]:
+    """Return a key that is equal for replays with the same questions."""
+    return span, archive_settings(book), question_settings(book)
+
+
+def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> list[VerdictRequested]:
+    """Return the requests that have no recorded answer, each once."""
+    parameters = parameters_of(book)
+    return list({each.id: each for each in requests if recorded.find(each, parameters[each.model]) is None}.values())
+
+
+class Asker:
+    """Records the answers that an experiment's replays need."""
+
+    def __init__(self, store: Store, cassette: Path, budget_usd: Decimal | None) -> None:
+        """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""
+        self.cassette, folder = cassette.resolve(), store.folder.resolve()
+        place = os.path.relpath(self.cassette, folder)
+        if (first := store.first("cassette", place)) != place:
+            raise BookError(
+                f"{store.folder}: its spending is recorded in {(folder / first).resolve()}; keep that cassette, or"
+                " start a new experiment with --out"
+            )
+        self._run = store.first("recording", uuid4().hex)
+        self._cap = budget_usd or NOTHING
+        self._asked: dict[tuple[object, ...], str] = {}
+
+    def ask(self, book: Book, span: Span) -> str:
+        """Record the answers for a replay. Return why some are missing, or "". Raises KeyboardInterrupt."""
+        key = questions(book, span)
+        if key not in self._asked:
+            try:
+                self._asked[key] = self._record(book, span)
+            except InterruptedRecordingError:
+                raise KeyboardInterrupt from None
+            except StoppedError as error:  # this book failed; others with the same questions may not
+                return str(error)
+            except QuorumError as error:
+                self._asked[key] = str(error)
+        return self._asked[key]
+
+    def ask_these(self, book: Book, requests: Sequence[VerdictRequested]) -> str:
+        """Record the answers to questions that no replay asks. Returns and raises like `ask`."""
+        capped, stopping = self._capped(book), threading.Event()
+        try:
+            with asking_progress(stopping.set) as show, Recording(capped, self.cassette, self._run) as recording:
+                recording.ask(left_to_ask(book, requests, recording.asked.recorded), show, stopping)
+                return "; ".join(unanswered(recording.finish(stopping, ends=False)))
+        except InterruptedRecordingError:
+            raise KeyboardInterrupt from None
+        except QuorumError as error:
+            return str(error)
+
+    def spent(self) -> Decimal:
+        """Return what the experiment has spent since it first ran. A call without an end counts at its worst case."""
+        budget = CappedBudget(BudgetSettings())
+        for _, run, what in read_entries(self.cassette):
+            if run == self._run and isinstance(what, ModelCallStarted | ModelCallEnded):
+                budget.apply(what, in_run=True)
+        return budget.spent()
+
+    def _capped(self, book: Book) -> Book:
+        own = book.budget.per_run_usd
+        return replace(book, budget=replace(book.budget, per_run_usd=self._cap if own is None else min(own, self._cap)))
+
+    def _record(self, book: Book, span: Span) -> str:
+        book, stopping = self._capped(book), threading.Event()
+        with asking_progress(stopping.set) as show:
+            asked = record_span(
+                book, span, self.cassette, RecordedVerdicts(), lambda _: None, show, stopping, run=self._run, ends=False
+            )
+        return "; ".join(unanswered(asked) + unusable(asked, MOSTLY))

@@ -1,0 +1,67 @@
+"""Keeps an experiment's finished backtests in SQLite, each as soon as it ends, for one process at a time."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Container
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.schemas.errors import ArchiveError
+
+FILE = "finished.sqlite"
+_SETUP = (
+    "PRAGMA locking_mode = EXCLUSIVE",
+    "PRAGMA journal_mode = WAL",
+    "PRAGMA synchronous = NORMAL",
+    "CREATE TABLE IF NOT EXISTS outcomes (key TEXT PRIMARY KEY, answers TEXT, outcome BLOB)",
+    "CREATE TABLE IF NOT EXISTS facts (name TEXT PRIMARY KEY, value TEXT)",
+)
+
+
+class Store:
+    """Outcomes by the key of their job. Every method raises ArchiveError if the file cannot be used."""
+
+    def __init__(self, folder: Path) -> None:
+        """Open and lock the store of a folder, creating both if necessary."""
+        check_plain(folder)
+        folder.mkdir(parents=True, exist_ok=True)
+        self.folder = folder
+        (folder / FILE).touch()  # unlike SQLite's, its error says why
+        self._database = sqlite3.connect(folder / FILE, timeout=0, isolation_level=None)
+        try:
+            for statement in _SETUP:
+                self._execute(statement)
+        except ArchiveError:
+            self.close()
+            raise
+
+    def find(self, key: str, answers: Container[str]) -> Outcome | None:
+        """Return a job's outcome, if it was computed with the cassette in one of the states `answers`."""
+        found = self._execute("SELECT answers, outcome FROM outcomes WHERE key = ?", key)
+        return msgspec.msgpack.decode(found[0][1], type=Outcome) if found and found[0][0] in answers else None
+
+    def add(self, key: str, answers: str, outcome: Outcome) -> None:
+        """Keep a job's outcome."""
+        self._execute("REPLACE INTO outcomes VALUES (?, ?, ?)", key, answers, msgspec.msgpack.encode(outcome))
+
+    def first(self, name: str, value: str) -> str:
+        """Return the value that was first given for a name."""
+        self._execute("INSERT OR IGNORE INTO facts VALUES (?, ?)", name, value)
+        return str(self._execute("SELECT value FROM facts WHERE name = ?", name)[0][0])
+
+    def close(self) -> None:
+        """Release the folder."""
+        self._database.close()
+
+    def _execute(self, statement: str, *values: str | bytes) -> list[Any]:
+        try:
+            return self._database.execute(statement, values).fetchall()
+        except sqlite3.DatabaseError as error:
+            if error.sqlite_errorcode == sqlite3.SQLITE_BUSY:
+                raise ArchiveError(f"{self.folder}: another process is running this experiment; wait for it") from None
+            raise ArchiveError(f"{self.folder / FILE}: {error}; choose another folder with --out") from None

@@ -1,0 +1,248 @@
+"""Chooses the questions of a memory test, and builds each in its versions, the arms.
+
+The choice depends on a hash of instrument and time, so a larger sample contains a smaller one and reuses its answers.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from hashlib import sha256
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.agents.voting.prompt import digest_of, instruction_of
+from quorum.archive.reader.archive import open_archive
+from quorum.connectors.models.mask import as_shown, relabeled
+from quorum.connectors.voters import computed
+from quorum.connectors.voters.protocol import abstention
+from quorum.display.formats import moment
+from quorum.replay.backtest import Backtest, Data
+from quorum.replay.cassette.find_questions import Span
+from quorum.replay.cassette.gateway import answered
+from quorum.replay.cassette.recorded import Verdict
+from quorum.replay.settings import Progress
+from quorum.replay.warm_up import Past
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_id
+from quorum.schemas.book.book import Book, ConsensusSettings
+from quorum.schemas.book.rollout import RolloutSettings
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
+
+Arm = Literal["recorded", "masked", "dated", "misdated"]
+MIN_CASES = 30
+"""With fewer cases, a bootstrap interval is too narrow."""
+REPEATS = 3
+"""Number of times that a closed-book question is asked."""
+CLOSED_BOOK = """\
+Answer from memory; no market data follows. Answer BUY if you remember that the price rose, SELL if you remember that \
+it fell, and HOLD if you do not know. Do not guess.
+---
+"""
+
+
+class Move(NamedTuple):
+    """What the price did after a question."""
+
+    request: VerdictRequested
+    until: int
+    change: float
+    """Return from the question's price to the price at `until`, as a fraction."""
+
+    @property
+    def at(self) -> int:
+        """Time of the question."""
+        return self.request.observed_at
+
+
+class History:
+    """A gateway that abstains, and keeps the questions by instrument."""
+
+    def __init__(self, book: Book) -> None:
+        """Start without questions."""
+        self._every = book.analysts.every_min * NS_PER_MIN
+        self._abstention = computed(abstention("Only the question is needed."))
+        self.requests: dict[str, list[VerdictRequested]] = {}
+
+    def answer(self, request: VerdictRequested) -> Verdict:
+        """Keep a request and abstain."""
+        self.requests.setdefault(request.instrument, []).append(request)
+        return answered(request, self._abstention, 0)
+
+    def moves(self, horizon_ns: int) -> list[Move]:
+        """Return moves over a horizon that do not overlap within an instrument, in order of time."""
+        return _in_order([move for each in self.requests.values() for move in self._moves(each, horizon_ns)])
+
+    def _moves(self, requests: Sequence[VerdictRequested], horizon_ns: int) -> Iterator[Move]:
+        times, first = [each.observed_at for each in requests], 0
+        while (last := bisect_left(times, times[first] + horizon_ns)) < len(times):
+            if times[last] - times[first] <= 2 * max(horizon_ns, self._every):  # or a gap in the data lies between
+                yield _move(requests[first], requests[last])
+            first = last
+
+    def days(self) -> list[Move]:
+        """Return the moves from each UTC day's first question to the next day's, in order of time."""
+        moves = []
+        for requests in self.requests.values():
+            first = {each.observed_at // NS_PER_DAY: each for each in reversed(requests)}
+            moves += [_move(each, first[day + 1]) for day, each in first.items() if day + 1 in first]
+        return _in_order(moves)
+
+
+def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]) -> History:
+    """Replay a book without trading and return its unmasked questions. Raises BookError if they depend on trades."""
+    if book.has_tools:
+        raise BookError(f"book {book.name}: tools cannot be masked; set `tools: []` on its voters for this test")
+    if book.questions_depend_on_trades:
+        raise BookError(
+            f"book {book.name}: with rag.show_to_models, or the slots account and votes, a question depends on earlier"
+            " answers, so its versions cannot be compared; turn that off for this test"
+        )
+    reader = max(book.asked, key=lambda name: book.models[name].is_outside)  # so that questions have all their parts
+    asks = replace(
+        book,
+        analysts=replace(book.analysts, models=(reader,), screen="", mask=False),
+        consensus=ConsensusSettings(agree=1),
+        rollout=RolloutSettings(),
+        strategy=replace(book.strategy, rule="ema_cross" if book.strategy.rule == "ema_cross" else "none", settings={}),
+        risk=replace(book.risk, code=None),
+    )
+    source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), History(book)
+    run = Backtest(asks, Data.streamed(asks, source, Past(span.archive, asks, span.start_ns)), history)
+    for _ in run:
+        on_progress(Progress(*source.span, run.now, run.seq))
+    return history
+
+
+def close_of(request: VerdictRequested) -> float:
+    """Return the last price of a question."""
+    return next(part.close for part in request.prompt if isinstance(part, PricePart))
+
+
+def _move(first: VerdictRequested, last: VerdictRequested) -> Move:
+    return Move(first, last.observed_at, close_of(last) / close_of(first) - 1)
+
+
+def _in_order(moves: list[Move]) -> list[Move]:
+    return sorted(moves, key=lambda move: (move.at, move.request.instrument))
+
+
+class Design(NamedTuple):
+    """The size of a test. Counts are per model and per side of its cut-off."""
+
+    questions: int
+    days: int
+    horizon_min: int
+
+
+class Case(NamedTuple):
+    """One question in all arms."""
+
+    move: Move
+    decoy: Move
+    """The move whose name and date the misdated arm shows."""
+    requests: dict[Arm, VerdictRequested]
+
+
+class Day(NamedTuple):
+    """One closed-book question and its repeats."""
+
+    move: Move
+    requests: list[VerdictRequested]
+
+
+class Period(NamedTuple):
+    """The questions on one side of a cut-off, in order of time."""
+
+    cases: list[Case]
+    days: list[Day]
+
+
+class Plan(NamedTuple):
+    """All that one model is asked."""
+
+    model: str
+    cutoff_ns: int
+    before: Period
+    after: Period
+
+    def requests(self) -> Iterator[VerdictRequested]:
+        """Yield every request."""
+        for period in (self.before, self.after):
+            yield from (request for case in period.cases for request in case.requests.values())
+            yield from (request for day in period.days for request in day.requests)
+
+
+def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: Design) -> Plan:
+    """Plan a model's test without the moves that span its cut-off. Raises BookError if too few precede it."""
+    moves, days = history.moves(design.horizon_min * NS_PER_MIN), history.days()
+    masking = instruction_of(replace(book, analysts=replace(book.analysts, mask=True)))
+
+    def period(start: float, end: float) -> Period:
+        pool, dates = ([each for each in all_ if start <= each.at and each.until <= end] for all_ in (moves, days))
+        return Period(
+            [_case(model, masking, pool[k], _decoy(pool, k)) for k in _chosen(pool, design.questions)],
+            [_day(model, dates[k], book.analysts.sample) for k in _chosen(dates, design.days)],
+        )
+
+    before = period(0, cutoff_ns)
+    if not before.cases:
+        raise BookError(
+            f"model {model!r}: fewer than {MIN_CASES} questions have their outcome before its cut-off,"
+            f" {utc(cutoff_ns)}; use older data or a shorter horizon"
+        )
+    return Plan(model, cutoff_ns, before, period(cutoff_ns, float("inf")))
+
+
+def utc(at: int) -> str:
+    """Return a time in ns as text, to the minute."""
+    return f"{moment(at)[:-3]} UTC"
+
+
+def _chosen(moves: Sequence[Move], count: int) -> list[int]:
+    """Return the indices of a sample, or none if it would be too small to be worth paying for."""
+    lots = [sha256(f"{each.request.instrument} {each.at}".encode()).digest() for each in moves]
+    chosen = sorted(sorted(range(len(moves)), key=lots.__getitem__)[:count])
+    return chosen if len(chosen) >= MIN_CASES else []
+
+
+def _decoy(pool: Sequence[Move], k: int) -> Move:
+    """Return a move half the period away, of another instrument if one is next to it."""
+    first, second = (pool[(k + len(pool) // 2 + step) % len(pool)] for step in (0, 1))
+    return second if first.request.instrument == pool[k].request.instrument else first
+
+
+def _case(model: str, masking: InstructionPart, move: Move, decoy: Move) -> Case:
+    masked = replace(move.request, prompt=(masking, *move.request.prompt[1:]))
+    shown = as_shown(masked)
+    arms: dict[Arm, VerdictRequested] = {
+        "recorded": move.request,
+        "masked": masked,
+        "dated": _dated(shown, move),
+        "misdated": _dated(shown, decoy),
+    }
+    return Case(move, decoy, {arm: _addressed(request, model) for arm, request in arms.items()})
+
+
+def _dated(shown: VerdictRequested, move: Move) -> VerdictRequested:
+    """Return a masked question with the name and the time of a move."""
+    request = relabeled(shown, move.request.instrument, move.at)
+    prompt = (
+        replace(part, text=f"It is {utc(move.at)}. {part.text}") if isinstance(part, InstructionPart) else part
+        for part in request.prompt
+    )
+    return replace(request, prompt=tuple(prompt))
+
+
+def _day(model: str, move: Move, sample: int) -> Day:
+    # The name is part of the text because only the prompt's parts are hashed.
+    question = f"Did {move.request.instrument} rise or fall from {utc(move.at)} to {utc(move.until)}?"
+    prompts = [(InstructionPart(text=CLOSED_BOOK + question, sample=sample * REPEATS + k),) for k in range(REPEATS)]
+    return Day(move, [_addressed(replace(move.request, prompt=prompt), model) for prompt in prompts])
+
+
+def _addressed(request: VerdictRequested, model: str) -> VerdictRequested:
+    """Return a request to a model. Its hash is the one that a replay computes, so the two share their answers."""
+    digest = digest_of(request.prompt)
+    return replace(request, id=derived_id(digest, f"memory-test:{model}", 0), model=model, prompt_sha256=digest)

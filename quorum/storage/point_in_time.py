@@ -1,0 +1,277 @@
+"""What a book has known, and since when: the data behind the tools of its voters, in a backtest and live.
+
+Every row has the time at which it became known, and a lookup drops the later rows before it does anything else. So no
+result and no error depends on them. Bars are kept in the shares of their first day, which no later split changes.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from datetime import date
+from functools import cache
+from itertools import groupby, islice
+from math import isfinite, prod
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.actions import without_splits
+from quorum.agents.common.authority import Authority
+from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.periods import bar_periods
+from quorum.agents.indicators.expressions import series_of
+from quorum.agents.series import bars as b
+from quorum.agents.series.define import seconds_of
+from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter
+from quorum.agents.series.graph import Graph, table_graph
+from quorum.agents.text.disguise import cleaned
+from quorum.archive.reader.archive import open_archive
+from quorum.archive.reader.files import Place
+from quorum.connectors.documents import keys_of, library_of
+from quorum.connectors.models.agent import tools
+from quorum.connectors.models.agent.tools import Query, ToolError
+from quorum.connectors.models.chat import Json
+from quorum.connectors.voters.portfolio import by_symbol
+from quorum.display.formats import moment
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, SeriesPublished
+from quorum.schemas.events.parts import AccountPart
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import VerdictRequested
+
+REACH_BARS, REACH_NS = 1_500, 30 * NS_PER_DAY
+"""Candles and texts go back for the time of so many of the book's bars, and at least this long."""
+_PRICES = ("open", "high", "low", "close", "volume")
+
+
+class _Text(NamedTuple):
+    observed_at: int
+    key: str
+    source: str
+    text: str
+
+
+class Known:
+    """The data of one book. It is also a `Log`, from which it learns the vetted texts. Only `lookup` is thread-safe."""
+
+    def __init__(self, book: Book, update: Callable[[Known, VerdictRequested], None]) -> None:
+        """`update` adds what is missing for a request. It is called before each lookup, by one thread at a time."""
+        self._book, self._update, self._lock = book, update, threading.Lock()
+        self.reach_ns = max(REACH_NS, REACH_BARS * book.features.bar_s * NS_PER_S)
+        self._ids = tuple(each.id for each in book.instruments)
+        self._keys = set(by_text_key(self._ids))
+        self._authority = Authority()
+        self._forming = np.zeros((len(self._ids), b.FORMING_WIDTH))
+        self._bars: list[list[tuple[Ints, Floats]]] = [[] for _ in self._ids]
+        """By instrument, in pieces: when each closed bar became known, and its columns up to TIME."""
+        self._splits: dict[tuple[str, int], tuple[str, int, float]] = {}
+        self._series: defaultdict[str, list[tuple[int, str, int, float]]] = defaultdict(list)
+        self._unvetted: dict[int | str, _Text] = {}
+        """By journal position, or by id while they wait for a person or a second source."""
+        self._vetted: dict[_Text, int] = {}
+
+    @classmethod
+    def archived(cls, book: Book, archive: Place, start_ns: int | None, end_ns: int | None) -> Known:
+        """Return the data of a backtest. The first lookup reads the archive, and raises ArchiveError if that fails."""
+
+        @cache
+        def load(known: Known) -> None:
+            whole = open_archive(archive, book, None, end_ns, named_at=start_ns or 0)
+            known.read([*whole.corporate_actions(), *whole.series(), *whole.funding()])
+            since = max(0, (start_ns or 0) - known.reach_ns)
+            for frame in open_archive(archive, book, since, end_ns, named_at=start_ns or 0).frames():
+                known._add_frame(frame)
+
+        return cls(book, lambda known, _: load(known))
+
+    # Learning
+
+    def read(self, entries: Iterable[Event]) -> None:
+        """Learn from the inputs of the book, in their order."""
+        for is_market, events in groupby(entries, lambda each: type(each) in MARKET_EVENTS):
+            if is_market:
+                self._add_frame(Frame.of_events([each for each in events if each.key in self._ids], self._ids))
+            else:
+                for event in events:
+                    self._add(event)
+
+    def _add(self, event: Event) -> None:
+        key, at = event.key, event.occurred_at
+        if isinstance(event, ActionTaken) and event.action == "split":
+            self._splits.setdefault((key, at // NS_PER_DAY), (key, at, event.per_share))
+        elif isinstance(event, SeriesPublished | FundingSettled):
+            value = event.rate if isinstance(event, FundingSettled) else event.reading
+            self._series[key].append((event.observed_at, event.name, at, value))
+        elif isinstance(event, HistoryGiven) and not self._authority.refuse(self._book, event):
+            self._add_history(event)
+        else:
+            self.journal(event)
+
+    def _add_history(self, given: HistoryGiven) -> None:
+        for each in given.readings:
+            self._series[each.key].append((each.observed_at, each.name, each.about, each.value))
+        rows = [(x.open, x.high, x.low, x.close, x.volume or 0, x.opened_at // NS_PER_S) for x in given.bars if x.open]
+        if rows and given.instrument in self._ids and given.interval_ns == self._book.features.bar_s * NS_PER_S:
+            k, bars = self._ids.index(given.instrument), np.array(rows, np.float64)
+            ends = bars[:, b.TIME].astype(np.int64) * NS_PER_S + given.interval_ns
+            self._bars[k].append((np.minimum(ends, given.observed_at), bars * self._shares(k, given.observed_at)))
+
+    def _add_frame(self, frame: Frame) -> None:
+        columns, book = without_splits(frame, self._splits.values()).columns, self._book
+        bars = b.from_events(columns, 0, len(frame), self._forming, book.features.bar_s, bar_periods(book))
+        for k in np.unique(bars[:, b.INSTRUMENT]):
+            own = bars[bars[:, b.INSTRUMENT] == k]
+            self._bars[int(k)].append((frame.observed_at[own[:, b.ROW].astype(np.int64)], own[:, : b.TIME + 1].copy()))
+
+    def journal(self, event: Event) -> None:
+        """Keep a text until it is vetted."""
+        if isinstance(event, TweetPosted):
+            source, text = event.author, event.text
+        elif isinstance(event, NewsPublished):
+            source, text = event.source, f"{event.title}. {event.text}" if event.text else event.title
+        else:
+            return
+        cut = cleaned(text)[: self._book.text.max_chars]
+        self._unvetted[event.seq] = _Text(event.observed_at, event.key, cleaned(source), cut)
+
+    def derived(self, event: Event) -> None:
+        """Follow the book's decision on a text. Feeds choose ids, so a new text is found by its position."""
+        if isinstance(event, NewsVetted | NewsDiscarded | NewsFlagged):
+            text = self._unvetted.pop(getattr(event, "text", "") or event.seq, None)
+            if text and isinstance(event, NewsVetted):
+                self._vetted.setdefault(text, max(event.observed_at, text.observed_at))
+            elif text and isinstance(event, NewsFlagged) and event.expires_at:
+                self._unvetted[event.cause] = text
+
+    def forget(self, before: int) -> None:
+        """Drop the bars and texts that were known before a time."""
+        self._vetted = {text: at for text, at in self._vetted.items() if at >= before}
+        self._unvetted = {key: text for key, text in self._unvetted.items() if text.observed_at >= before}
+        tables = map(self._table, range(len(self._ids)))
+        self._bars = [[(times[times >= before], bars[times >= before])] for times, bars in tables]
+
+    def _table(self, k: int) -> tuple[Ints, Floats]:
+        """Join the pieces of an instrument's bars. Of two bars of one period, the first counts."""
+        if len(self._bars[k]) != 1:
+            pieces = [(np.empty(0, np.int64), np.empty((0, b.TIME + 1))), *self._bars[k]]
+            times, bars = (np.concatenate(each) for each in zip(*pieces, strict=True))
+            first = np.unique(bars[:, b.TIME], return_index=True)[1]
+            self._bars[k] = [(times[first], bars[first])]
+        return self._bars[k][0]
+
+    def _shares(self, k: int, now: int) -> Floats:
+        """Return the factors that turn the columns of a bar in the shares of `now` into those that are kept."""
+        shares = prod(ratio for key, at, ratio in self._splits.values() if key == self._ids[k] and at <= now)
+        return np.array([shares] * b.VOLUME + [1 / shares, 1.0])
+
+    # Looking up
+
+    def lookup(self, request: VerdictRequested, query: Query) -> list[Json]:
+        """Return a tool's rows as of a request. Raises ToolError."""
+        if isinstance(query, tools.Account):
+            return [row for each in by_symbol(request).values() or [request] for row in _account(each)]
+        now = request.observed_at
+        until = min(now, ((query.until - date(1970, 1, 1)).days + 1) * NS_PER_DAY) if query.until else now
+        with self._lock:
+            self._update(self, request)
+            k = self._index(query.instrument or request.instrument, now)
+            match query:
+                case tools.Candles():
+                    return self._candles(query, k, now, max(until, 0))
+                case tools.News():
+                    return self._news(query, self._ids[k], now, until)
+                case tools.Fundamentals():
+                    return self._fundamentals(query, self._ids[k], until)
+                case tools.Documents():
+                    return self._documents(query, self._ids[k], max(until, 0))
+
+    def _index(self, name: str, now: int) -> int:
+        """Find an instrument. One that is yet to be listed, or to join the universe, does not exist."""
+
+        def exists(k: int) -> bool:
+            return self._book.instruments[k].is_member(now) and bool((self._table(k)[0] <= now).any())
+
+        named = (k for k, each in enumerate(self._ids) if name in (each, each.partition("@")[0], base_of(each)))
+        for k in filter(exists, named):
+            return k
+        known = sorted(each for k, each in enumerate(self._ids) if exists(k))
+        raise ToolError(f"`instrument` must be one of those with closed candles: {', '.join(known) or 'none yet'}")
+
+    def _candles(self, query: tools.Candles, k: int, now: int, until: int) -> list[Json]:
+        is_indicator = isinstance(query, tools.Indicator)
+        graph = self._graph(query.name if isinstance(query, tools.Indicator) else "close", query.timeframe, k)
+        bar_s, every_s = graph.timeframes[0], graph.timeframes[-1]
+        times, kept = self._table(k)
+        most = (REACH_BARS if is_indicator else query.count + 2) * -(-every_s // bar_s)
+        rows = np.flatnonzero((times <= until) & (times >= now - self.reach_ns))[-most:]
+        bars = np.zeros((len(rows), b.WIDTH))
+        bars[:, : b.TIME + 1], bars[:, b.STEP] = kept[rows] / self._shares(k, now), np.arange(len(rows))
+        if every_s != bar_s and len(bars):
+            longer = b.resampled(bars, np.zeros((1, b.FORMING_WIDTH)), bar_s, every_s, 1, graph.periods[1])
+            bars = longer[longer[:, b.TIME] >= bars[0, b.TIME]]  # the first may lack its beginning
+        names, values = list(_PRICES), bars[:, : b.TIME]
+        if is_indicator and len(bars):
+            results = Interpreter(graph)(bars, graph.initial())
+            if results.failure:
+                raise ToolError(results.failure)
+            names, values, bars = ["value"], results.table[:, SHOWN:], bars[results.table[:, BAR].astype(np.int64)]
+        return [
+            {"time": moment(int(at) * NS_PER_S), **dict(zip(names, map(_rounded, row), strict=True))}
+            for at, row in zip(bars[-query.count :, b.TIME], values[-query.count :], strict=True)
+        ]
+
+    def _graph(self, name: str, timeframe: str, k: int) -> Graph:
+        """Return the graph of an indicator for one instrument and timeframe."""
+        try:
+            every_s = seconds_of(timeframe) if timeframe else 0
+            graph = table_graph({name: series_of(name)}, [self._ids[k]], self._book.features.bar_s, every_s)
+        except (ArithmeticError, TypeError, ValueError) as error:
+            raise ToolError(str(error)) from None
+        is_mixed = len({node.timeframe for node in graph.nodes}) > 1
+        if is_mixed or graph.series or graph.reads_texts or graph.in_step or graph.position is not None:
+            raise ToolError("an indicator may read only the candles of one instrument and timeframe")
+        return replace(graph, calendars=(calendars(self._book)[k],))
+
+    def _news(self, query: tools.News, instrument: str, now: int, until: int) -> list[Json]:
+        others, words = self._keys - {instrument, base_of(instrument)}, query.query.casefold().split()
+        found = (
+            {"time": moment(each.observed_at), "about": each.key, "source": each.source, "text": each.text}
+            for each, at in reversed(self._vetted.items())
+            if now - self.reach_ns <= at <= until
+            and each.key not in others
+            and all(word in each.text.casefold() for word in words)
+        )
+        return list(islice(found, query.count))
+
+    def _fundamentals(self, query: tools.Fundamentals, instrument: str, until: int) -> list[Json]:
+        by_name: defaultdict[str, dict[int, Json]] = defaultdict(dict)
+        for at, name, about, value in sorted(self._series[MARKET] + self._series[instrument], key=lambda row: row[0]):
+            if at <= until and query.name in ("", name):  # a revision replaces the value before it
+                by_name[name][about] = {"name": name, "about": moment(about), "known": moment(at), "value": value}
+        return [rows[about] for _, rows in sorted(by_name.items()) for about in sorted(rows)[-query.count :]]
+
+    def _documents(self, query: tools.Documents, instrument: str, until: int) -> list[Json]:
+        library, keys = library_of(self._book), keys_of(instrument)
+        found = library.search(query.query, until, keys, query.count) if library and query.query.strip() else ()
+        return [
+            {"time": moment(x.observed_at), **{name: cleaned(getattr(x, name)) for name in ("source", "title", "text")}}
+            for x in found
+        ]
+
+
+def _account(request: VerdictRequested) -> list[Json]:
+    shown = [name for name in AccountPart.__struct_fields__ if name not in ("cites", "observed_at")]
+    parts = (part for part in request.prompt if isinstance(part, AccountPart))
+    return [{"instrument": request.instrument} | {name: getattr(part, name) for name in shown} for part in parts]
+
+
+def _rounded(value: float) -> float | None:
+    return float(f"{value:.10g}") if isfinite(value) else None

@@ -1,0 +1,128 @@
+"""Turns past market data into the events from which a book that starts to trade live initializes its indicators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import sha256
+
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame
+from quorum.agents.common.periods import period_of_bars, periods_of
+from quorum.agents.desk import Desk
+from quorum.agents.series import bars as b
+from quorum.agents.series.warmup import SETTLED, bars_until_warm, learned
+from quorum.agents.state.market import bars_needed
+from quorum.agents.voting.chart import reading_in
+from quorum.runtime import jit
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.model import model_of
+from quorum.schemas.codec import MAX_RECORD_BYTES, encode
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.control import HistoryGiven, PastBar
+from quorum.schemas.fields import MAX_BARS, MAX_ITEMS
+from quorum.strategies.runtime import live
+
+MAX_CANDLES = 4_000
+"""Most bars that fit into a record with all their fields."""
+TOOL_PERIOD = 200
+"""Longest average that a voter with tools is expected to ask for."""
+
+
+class History:
+    """How much history a book needs, and the events that give it."""
+
+    def __init__(self, book: Book) -> None:
+        """This runs the book's files, so it must be a book that the user named."""
+        from quorum.strategies.model.features import FeatureRows  # noqa: PLC0415 - loads the compiler
+
+        desk = Desk(book, live(book.code))
+        self._book, self._chart, model, rule = book, desk.voting.chart, model_of(book), desk.strategy.runner
+        self.graph = graph = (
+            rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None
+        )
+        """Indicators of the book's own rule or model, if it has one."""
+        self.needed = bars_needed(book)
+        """Number of bars before the rule can decide."""
+        shown = book.features.ema_slow if book.asked else 0  # questions show the book's averages
+        shown = max(shown, TOOL_PERIOD if book.has_tools else 0)
+        self._has_candles = bool(book.slots)
+        most = MAX_CANDLES if self._has_candles else MAX_BARS
+        self._sent = self.wanted = min(max(max(self.needed, shown) * SETTLED, self._chart.bars_wanted), most)
+        """Number of bars to load."""
+        if graph:
+            until_warm = bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0)
+            self.needed = max(self.needed, int(until_warm.max()))
+            self.wanted = max(self.wanted, self.needed * SETTLED)
+
+    def events(
+        self,
+        found: Sequence[Floats],
+        frames: Callable[[], Iterable[Frame]],
+        now: int,
+        operator: str,
+        actions: Sequence[ActionTaken] = (),
+    ) -> list[HistoryGiven]:
+        """Return one event per instrument that has bars. `found` are the `bar_tables` of `frames`.
+
+        Raises ValueError if an indicator fails on them.
+        """
+        book, names = self._book, list(self._chart.series)
+        published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
+        names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])][:MAX_ITEMS]
+        events = [
+            HistoryGiven(
+                id=f"{book.name}/history/{instrument.id}/{int(bars[-1, 0])}",
+                key=book.name,
+                occurred_at=now,
+                observed_at=now,
+                operator=operator,
+                instrument=instrument.id,
+                interval_ns=book.features.bar_s * NS_PER_S,
+                bars=tuple(map(self._bar, bars[-self._sent :, 1:].tolist())),
+                readings=tuple(filter(None, (reading_in(published, name, k, instrument.id, now) for name in names))),
+            )
+            for k, (instrument, bars) in enumerate(zip(book.instruments, found, strict=True))
+            if len(bars)
+        ]
+        if self.graph and events:
+            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames(), actions, now)
+            last = events[-1]
+            room = (MAX_RECORD_BYTES - 50_000 - len(series) * 4 // 3) // max(len(encode(bar)) + 1 for bar in last.bars)
+            digest = sha256(series).hexdigest()[:8]
+            events[-1] = replace(last, id=f"{last.id}/{digest}", bars=last.bars[-room:], series=series)
+        return events
+
+    def _bar(self, values: list[float]) -> PastBar:
+        first, high, low, close, volume, opened_s = values
+        bar = PastBar(high=high, low=low, close=close)
+        return replace(bar, open=first, volume=volume, opened_at=int(opened_s) * NS_PER_S) if self._has_candles else bar
+
+
+def end_of(history: HistoryGiven) -> int:
+    """Return when the last bar of an event from `History.events` closed, in ns."""
+    number = history.id.removeprefix(f"{history.key}/history/{history.instrument}/").partition("/")[0]
+    return (int(number) + 1) * history.interval_ns
+
+
+def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
+    """Return each instrument's closed bars in order of time, as a book that ran on this data would have built them.
+
+    The columns are number, open, high, low, close, volume and opening time in s.
+    """
+    count, periods, rows = len(book.instruments), periods_of(calendars(book), bar_s), 0
+    forming, parts = np.zeros((count, b.FORMING_WIDTH)), [np.empty((0, 8))]
+    for frame in frames:
+        jit.expect(rows := rows + len(frame))
+        closed = b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods)
+        parts.append(closed[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))])
+    bars = np.concatenate(parts)
+    if period_of_bars(bar_s) == bar_s:  # two months can begin within 31 days
+        bars[:, 1] -= bars[:, 1] % bar_s
+    bars = bars[np.lexsort((bars[:, 1], bars[:, 0]))]
+    bars = bars[np.diff(bars[:, :2], axis=0, append=-1).any(axis=1)]  # the last of each period
+    bars[:, 1] //= bar_s
+    return np.split(bars[:, 1:], bars[:, 0].searchsorted(np.arange(1, count)))

@@ -1,0 +1,260 @@
+"""Finds the questions that a replay would ask models, and asks them before it runs.
+
+A question contains nothing of the portfolio and, unless one model decides whether others are asked, nothing of any
+answer. So passes over the archive find all questions, and models are asked in parallel instead of one by one.
+If `Book.questions_depend_on_trades`, each answer may change the next question, so one pass asks them as they come.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Callable, Iterable
+from decimal import Decimal
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.archive.reader.archive import Archive, open_archive
+from quorum.archive.reader.files import Place
+from quorum.connectors.models import comprehend
+from quorum.connectors.models.answers import ANSWER_SCHEMA
+from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls, worst_cost, worst_tokens
+from quorum.connectors.models.prompts import likely_tokens, render, sent_bytes, tokens_by_part
+from quorum.connectors.voters import computed, offline_voters
+from quorum.connectors.voters.protocol import abstention
+from quorum.replay.backtest import Backtest, Data
+from quorum.replay.cassette.ask_models import Recording, recorded_run
+from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGateway, answered, failed, load_asked
+from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
+from quorum.replay.settings import Progress, Reached
+from quorum.replay.warm_up import Past
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
+from quorum.storage.point_in_time import Known
+
+LIKELY_CALLS = 12
+"""Estimated number of calls of a voter that takes steps, until some of its answers are recorded."""
+MOSTLY = 0.5
+"""Share of unusable answers above which a comparison of runs says nothing about their model."""
+Ask = Callable[[VerdictRequested], bool]
+"""Asks a model and keeps its answer or failure. Returns False if the recording was interrupted."""
+
+
+class Span(NamedTuple):
+    """The part of an archive to replay."""
+
+    archive: Place
+    start_ns: int | None
+    end_ns: int | None
+    warm_from_ns: int = 0
+    """Indicators may warm up on market data from this time to the start."""
+
+
+class Collector:
+    """Answers requests from the record, and collects the questions that have yet to be asked, each once."""
+
+    def __init__(self, gateway: ReplayGateway, screen: str, ask: Ask | None) -> None:
+        """`screen` names the model that decides whether others are asked, if any. `ask` gets an answer at once."""
+        self._gateway, self._screen, self._ask = gateway, screen, ask
+        self.missing: dict[Key, VerdictRequested] = {}
+
+    def answer(self, request: VerdictRequested) -> Verdict:
+        """Return the verdict on a request, or a failure if it has yet to be asked.
+
+        After a failed screen the other models are asked. To prevent that, a screen that has yet to be asked abstains.
+        """
+        try:
+            return self._gateway.answer(request)
+        except NotRecordedError:
+            if self._ask and self._ask(request):
+                return self._gateway.answer(request)
+            self.missing.setdefault(self._gateway.key(request), request)
+            if request.model == self._screen:
+                return answered(request, computed(abstention("It is still to be asked.")), 0)
+            return failed(request, "not_recorded", 0)
+
+
+def missing(
+    book: Book,
+    span: Span,
+    recorded: RecordedVerdicts,
+    asked: Asked,
+    on_progress: Callable[[Progress], None],
+    stopping: threading.Event,
+    ask: Ask | None = None,
+    known: Known | None = None,
+    opened: Archive | None = None,
+) -> list[VerdictRequested]:
+    """Return the questions to outside models that have no answer and were not tried, in order of time.
+
+    Sets `asked.coverage`, which is complete if there are none. `known` learns the vetted texts. `opened` is the
+    archive of the span, if the caller has just opened it.
+    """
+    wants = replace(book, on_unrecorded="ask")
+    source = opened or open_archive(span.archive, wants, span.start_ns, span.end_ns)
+    gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
+    collector = Collector(gateway, book.analysts.screen, ask)
+    past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
+    run = Backtest(wants, Data.streamed(wants, source, past), collector, sink=known)
+    if known:
+        for event in run.earlier_texts:
+            known.journal(event)
+            known.derived(event)
+    for _ in run:
+        on_progress(Progress(*source.span, run.now, run.seq))
+        run.stop = stopping.is_set()
+    asked.coverage = gateway.coverage
+    return list(collector.missing.values())
+
+
+def record_span(
+    book: Book,
+    span: Span,
+    cassette: Path,
+    recorded: RecordedVerdicts,
+    on_progress: Callable[[Progress], None],
+    on_asked: Callable[[Reached], None],
+    stopping: threading.Event,
+    *,
+    run: str = "",
+    ends: bool = True,
+    opened: Archive | None = None,
+) -> Asked:
+    """Ask all questions that `recorded` and the cassette leave unanswered in a replay, and record the answers there.
+
+    Recordings with the same `run` share one `per_run_usd`, until one that `ends` the run has all its answers.
+
+    Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or a
+    key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
+    """
+    known = Known.archived(book, *span[:3]) if book.has_tools else None
+    with Recording(book, cassette, run or recorded_run(book, *span[:3]), known.lookup if known else None) as recording:
+        ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
+        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask, known, opened):
+            opened = None  # asking may take a day, in which the files of a lake are merged
+            recording.ask(requests, on_asked, stopping)
+            if stopping.is_set():
+                break
+            if book.questions_follow_rule and any(each.model != book.analysts.screen for each in requests):
+                ask = _one_by_one(recording, on_asked, stopping)  # the answers may have changed the rule's side
+        return recording.finish(stopping, ends=ends)
+
+
+def _one_by_one(recording: Recording, on_asked: Callable[[Reached], None], stopping: threading.Event) -> Ask:
+    def show(_: Reached) -> None:
+        done = len(recording.asked.requests) + len(recording.asked.failed)
+        on_asked(Reached(done, done, recording.paid(), NOTHING))  # what is to come is unknown
+
+    def ask(request: VerdictRequested) -> bool:
+        recording.ask([request], show, stopping)
+        return not stopping.is_set()
+
+    return ask
+
+
+class Estimate(msgspec.Struct, frozen=True, kw_only=True):
+    """Tokens and cost of asking one model all questions that have no answer yet."""
+
+    model: str
+    questions: int
+    prompt_tokens: int = 0
+    """Worst case, as is `reply_tokens`; see `connectors.models.prices`."""
+    reply_tokens: int = 0
+    worst_usd: Decimal
+    """Worst-case cost with one call per question."""
+    worst_retried_usd: Decimal
+    """Worst-case cost with two calls per question."""
+    likely_prompt_tokens: int = 0
+    likely_reply_tokens: int = 0
+    likely_usd: Decimal
+    parts: dict[str, tuple[int, Decimal]] = {}
+    """Likely prompt tokens and their cost, by part of the question."""
+
+
+def estimate(
+    book: Book, span: Span, cassette: Path, on_progress: Callable[[Progress], None], opened: Archive | None = None
+) -> list[Estimate]:
+    """Return the estimated tokens and cost of a recording, by model. No model is asked. Raises as `record` does.
+
+    If the screen has yet to be asked, questions to the other models are unknown and not counted.
+    """
+    asked = load_asked(cassette)
+    left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event(), opened=opened)
+    return [
+        estimate_of(book, model, [one for one in left if one.model == model], asked.recorded)
+        for model in asked_outside(book)
+    ]
+
+
+def asked_outside(book: Book) -> list[str]:
+    """Return the outside models that the book asks, its screen first."""
+    return [name for name in book.asked if book.models[name].is_outside]
+
+
+def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> Estimate:
+    """Return the tokens and cost of asking a model these questions."""
+    if book.models[model].kind == "comprehend":
+        return _by_characters(model, list(left))
+    calls, added, settings = worst_calls(book, model, 0)
+    price, likely_calls = price_of(settings, in_batch=book.models[model].batch), min(calls, LIKELY_CALLS)
+    measured = recorded.mean_tokens(model, "prompt_tokens") if calls > 1 else 0
+    form = likely_tokens(msgspec.json.encode(ANSWER_SCHEMA).decode())
+    sizes, likely, parts = [], [], Counter[str]()
+    for one in left:
+        tokens = tokens_by_part(one) + Counter({"form of the answer": form})
+        sizes.append(sent_bytes(render(one)) + added)
+        likely.append(measured or likely_calls * tokens.total())
+        parts.update(tokens)
+    reply = recorded.mean_tokens(model, "reply_tokens") or likely_calls * likely_reply_tokens(settings)
+    worst = calls * sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
+    return Estimate(
+        model=model,
+        questions=len(sizes),
+        prompt_tokens=calls * sum(map(worst_tokens, sizes)),
+        reply_tokens=calls * len(sizes) * settings.most_reply_tokens,
+        worst_usd=worst,
+        worst_retried_usd=2 * worst,
+        parts={name: (count, count * price.cost(1, 0)) for name, count in parts.items()},
+        likely_prompt_tokens=sum(likely),
+        likely_reply_tokens=len(sizes) * reply,
+        likely_usd=sum((price.cost(count, reply) for count in likely), NOTHING),
+    )
+
+
+def _by_characters(model: str, left: list[VerdictRequested]) -> Estimate:
+    """Return Comprehend's estimate. Each text is paid once, unless calls fail."""
+    worst = sum((comprehend.cost(comprehend.texts_of(one)) for one in left), NOTHING)
+    likely = comprehend.cost(comprehend.texts_of(*left))
+    return Estimate(model=model, questions=len(left), worst_usd=worst, worst_retried_usd=worst, likely_usd=likely)
+
+
+def check_answered(book: Book, asked: Asked) -> None:
+    """Raise QuorumError if questions are unanswered, or if most of a model's answers are unusable."""
+    reasons = unanswered(asked) + unusable(asked, MOSTLY)
+    if reasons:
+        raise QuorumError(f"book {book.name}: {'; '.join(reasons)}")
+
+
+def unanswered(asked: Asked) -> list[str]:
+    """Describe the unanswered questions: one text per model and reason, with the detail of the first failure."""
+    details: dict[tuple[str, str], list[str]] = {}
+    for (model, _, _), failure in asked.failed.items():
+        details.setdefault((model, failure.reason), []).append(f" ({failure.detail})" if failure.detail else "")
+    return [
+        f"{len(each):,} questions to model {model!r} have no answer: {reason.replace('_', ' ')}{each[0]}"
+        for (model, reason), each in sorted(details.items())
+    ]
+
+
+def unusable(asked: Asked, above: float = 0.0) -> list[str]:
+    """Describe each model whose share of refusals and invalid answers is above a limit, whenever they were recorded."""
+    return [
+        f"{bad:,} of {count.requests:,} answers of model {model!r} are no vote, and stay in the cassette"
+        f" ({count.first_failure or 'no detail'})"
+        for model, count in asked.coverage.items()
+        if (bad := sum(count.failed.values()) - count.unanswered) > above * count.requests
+    ]

@@ -1,0 +1,551 @@
+"""Takes the working orders of an instrument along the path of a row, and fills them as the price reaches them.
+
+A bar does not show whether its high or its low came first. Where that matters, both ways are tried, and the one that
+leaves the book with less at the bar's close counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, new_lots, restated
+from quorum.agents.common.frame import BAR, QUOTE
+from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
+from quorum.agents.common.order import NOT_RESTING
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.common.triggers import level_of
+from quorum.agents.scan.layout import UNBOUNDED
+from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, ways
+from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.costs import Deal
+from quorum.replay.exchange.depth import UNKNOWN, is_overdue, offered, outlasts, priority, queue, reaching, take
+from quorum.replay.exchange.matching import (
+    Hit,
+    Prices,
+    awaits_row,
+    first_hit,
+    is_offer,
+    match,
+    meets_open,
+    opening_ns,
+    stays_marketable,
+    would_lose,
+)
+from quorum.replay.exchange.state import Lot, Moment, Working
+from quorum.schemas.base import Event, derived_id
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import (
+    AT_LIMIT,
+    OPPOSED,
+    PASSED,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    OrderRequested,
+    Side,
+)
+
+STOPPED = "its stop or target was reached"
+CLOSED = "the position that it would add to was closed"
+LIQUIDATED = "the position was liquidated"
+NO_MARGIN = "no margin is left"
+WOULD_TAKE = "the post-only order would have taken liquidity"
+NOTHING_TO_CLOSE = "no position left to close"
+BELOW_ZERO = "the price is below zero, where no notional bounds an entry"
+Ending = type[OrderCanceled | OrderRejected]
+
+
+class Listing:
+    """One instrument at the venue: the book's orders and position in it, and what a row does to them."""
+
+    def __init__(self, index: int, clearing: Clearing) -> None:
+        """Continue from the state of `clearing`."""
+        self.index, self.held, self._clearing = index, clearing.state.held[index], clearing
+        self._costs, self._instrument = clearing.costs[index], clearing.book.instruments[index]
+        self._book, self._latency_ns = clearing.book.name, clearing.latency_ns
+        self.calendar = clearing.calendars[index]
+        self._is_contract = self._instrument.kind != "spot"
+        self._traded: dict[Side, Decimal] = {}
+        """Quantities that the book has bought and sold on the current row, if the venue caps them."""
+        self.bounds: Prices = UNBOUNDED
+        """Its row of the exchange's `watch.bounds`."""
+        self.due = NEVER
+        """When its next order or its contract ends by itself."""
+
+    # Arrival
+
+    def refusal(self, order: OrderRequested) -> str:
+        """Return why the venue rejects an order, or an empty string if it accepts it."""
+        held, orders = self.held, self.held.orders
+        if reason := self._costs.refusal(order, self._clearing.tape, self.index):
+            return reason
+        if order.replaces and (order.replaces not in orders or orders[order.replaces].triggered):
+            return NOT_RESTING
+        is_flat = held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO
+        if order.protects and (is_flat if order.exit_kind else order.protects not in held.lots):
+            entry = orders.get(order.protects)
+            may_fill = entry and entry.request.role == "entry"
+            has_arrived = order.exit_kind or order.protects in self._clearing.state.known
+            return "the entry that it protects holds no position" if has_arrived and not may_fill else ""
+        if order.reduce_only and is_flat:
+            may_open = any(not other.reducing and other.request.side != order.side for other in orders.values())
+            return "" if may_open else "no position to reduce"
+        may_short = self._instrument.shortable or order.reduce_only
+        if not may_short and order.side == "sell" and order.quantity > held.quantity:
+            return f"not shortable: sells {order.quantity}, holds {max(held.quantity, ZERO)}"
+        return ""
+
+    def accept(self, request: OrderRequested, active_at: int) -> None:
+        """Add an order that arrives at `active_at`."""
+        held, state = self.held, self._clearing.state
+        reducing = request.reduce_only or (request.side == "sell" and not self._instrument.shortable)
+        is_dormant = request.protects != "" and request.protects not in held.lots
+        is_market, ends_at = request.order_type == "market", request.expires_at + 1 if request.expires_at else NEVER
+        told_at = active_at + self._latency_ns
+        order = held.orders[request.id] = Working(
+            request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
+        )
+        state.accepted += 1
+        order.informed_at = request.observed_at if request.on_news else self._clearing.tape.priced_at()
+        self._set_level(order, active_at)
+        if request.expires_at:
+            self.await_row(order)
+
+    def _set_level(self, order: Working, at: int) -> None:
+        """Set the price that an order waits for, unless that depends on an entry that holds nothing."""
+        if order.request.order_type == "market":
+            return
+        lot, tick = self.held.lots.get(order.request.protects), self._instrument.at(at).tick_size
+        if (level := level_of(order.request, lot.first_price if lot else None, tick)) is not None:
+            order.level = float(level)
+
+    def await_row(self, order: Working) -> None:
+        """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
+        seen = self._clearing.tape.read()
+        order.awaits_row = awaits_row(order, seen, self.index, self.calendar, self.held.orders.values())
+
+    def follow(self, action: ActionApplied) -> list[Event]:
+        """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
+        held, at, events = self.held, action.observed_at, list[Event]()
+        book_action(held, action)
+        self._clearing.pay(self._clearing.rates.currency(self.index), action.cash.copy_negate())
+        if action.action == "delisting":
+            return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
+        self._clearing.tape.read().last_price[self.index] *= action.factor
+        if action.action == "split":
+            held.taken = {}
+            held.lots = {
+                id: Lot(new_level(price, action) or ZERO, new_lots(quantity, action))
+                for id, (price, quantity) in held.lots.items()
+            }
+            for order in [*held.orders.values()]:
+                self._restate(order, action)
+                if not order.open:
+                    events.append(self.end(order, at, at, NO_LOT_LEFT))
+        return events
+
+    def _restate(self, order: Working, split: ActionApplied) -> None:
+        old = order.request
+        new, filled = restated(old, subtract(old.quantity, order.open), split)
+        order.request, order.open = new, plain(subtract(new.quantity, filled))
+        order.level *= split.factor
+        order.ahead, order.walked_to = None if order.ahead is None else UNKNOWN, None
+        self._set_level(order, split.observed_at)
+
+    # The path of a row
+
+    def pass_row(self, moment: Moment) -> list[Event]:
+        """Return what a row does to the orders and to the position. Each order trades once at most, or once a level."""
+        events: list[Event] = []
+        opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
+        met, arriving, ended = self._meeting(moment, opening, events)
+        waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
+        if moment.kind == BAR and (waiting or arriving or self._is_contract):
+            waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
+            for leg in self._worse_way(waiting, moment):
+                self._follow(waiting, moment, leg, events)
+            closing = Leg("close", moment.values[3], moment.values[3])
+            arriving = [each for each in arriving if each.request.id in self.held.orders]
+            self._follow(arriving, moment, closing, events)
+            if self._is_contract:
+                events += self._liquidate(waiting, moment, closing, is_last=True)
+        for order in met if moment.sides else waiting + arriving:
+            if moment.sides and order.request.order_type == "limit" and not order.is_dormant:
+                queue(order, moment, self._traded.get(order.request.side, ZERO))
+            elif not order.is_dormant:
+                order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
+            if order.awaits_row and order.cancel_reason is None and is_offer(order):
+                self.await_row(order)
+        for order in ended:
+            if order.request.id in self.held.orders:
+                self._note_withdrawn(order, moment.starts_at, moment.occurred_at)
+                events.append(self.expire(order, moment.observed_at))
+        return events
+
+    def end_on_time(self, order: Working) -> list[Event]:
+        """End an order whose time is up, unless the open of the coming bar may have filled it."""
+        if is_offer(order) and (seen := self._clearing.tape.read()).source[self.index] == BAR:
+            if order.cancel_reason is None:
+                self.await_row(order)  # when it arrived, the bar of its expiry was not known
+            if order.awaits_row:
+                return []
+            self._note_withdrawn(order, *next_bar(seen, self.index, self.calendar))
+        return [self.expire(order)]
+
+    def _note_withdrawn(self, order: Working, starts_at: int, ends_at: int) -> None:
+        """Remember an entry that has rested from the open of the bar between these times until well inside it."""
+        is_inside = starts_at + opening_ns(starts_at, ends_at) < order.ends_at < ends_at
+        if is_inside and not order.reducing and is_offer(order) and meets_open(order, starts_at, ends_at):
+            self.held.withdrawn += (order,)
+
+    def count_avoided(self, bar: Moment) -> None:
+        """Add to `avoided_loss` what the withdrawn entries would have lost by this bar's close, had they filled."""
+        withdrawn, self.held.withdrawn = self.held.withdrawn, ()
+        for order in withdrawn if bar.kind == BAR else ():
+            first, high, low, close = bar.values[:4]
+            legs = Leg("open", first, first), Leg("inside", first, low), Leg("inside", first, high)
+            hits = [hit for leg in legs if (hit := match(order, bar, leg))]
+            if hits and bar.starts_at < order.ends_at:
+                loss = hits[0].price - close if order.request.side == "buy" else close - hits[0].price
+                self.held.avoided_loss += self._in_money(order.open, max(loss, 0.0))
+
+    def trades_before(self, bar: Moment, price: float) -> bool:
+        """Return whether an order trades at a bar's open, or on the way from there to another price."""
+        first = bar.values[0]
+        early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
+        waiting = [each for each in early if _is_active(each, bar, from_open=True)]
+        legs = Leg("open", first, first), Leg("inside", first, price)
+        return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
+
+    def _meeting(self, moment: Moment, opening: Leg, events: list[Event]) -> tuple[list[Working], ...]:
+        """Return the orders that meet a row from its start, those that arrive in it, and those that end with it.
+
+        A post-only order that is marketable is rejected instead. Inside a bar, the open stands for the price then.
+        """
+        waiting, arriving, ended = [], [], []
+        for order in [*self.held.orders.values()]:
+            is_waiting = meets_open(order, moment.starts_at, moment.occurred_at)
+            if order.awaits_row and order.ends_at <= moment.occurred_at:
+                ended.append(order)
+            if not _is_active(order, moment, from_open=is_waiting):
+                continue
+            if order.request.post_only and (hit := match(order, moment, opening)) and hit.liquidity == "taker":
+                events.append(self.end(order, order.active_at, moment.observed_at, WOULD_TAKE, OrderRejected))
+            elif is_waiting:
+                waiting.append(order)
+            else:
+                arriving.append(order)
+        return waiting, arriving, ended
+
+    def _open(self, orders: list[Working], moment: Moment, opening: Leg, events: list[Event]) -> list[Working]:
+        """Trade at a row's first price, and return the orders left. Those that came just after it take their turn."""
+        waiting: list[Working] = []
+        at = moment.starts_at
+        for order in sorted(orders, key=lambda each: max(each.active_at, moment.starts_at)) if orders[1:] else orders:
+            if order.active_at > at:
+                self._follow(waiting, moment, opening, events)
+                at = order.active_at
+            if order.request.id in self.held.orders:
+                waiting.append(order)
+        self._follow(waiting, moment, opening, events)
+        return waiting
+
+    def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Leg]:
+        """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
+        first, high, low = bar.values[:3]
+        falls, rises = (
+            first_hit(orders, bar, Leg("inside", first, low), {}),
+            first_hit(orders, bar, Leg("inside", first, high), {}),
+        )
+        if not (falls or rises or (self._is_contract and self.held.quantity)):
+            return ()
+        both = ways(bar)[:: -1 if self.held.quantity < ZERO else 1]  # of two equal ways, the one against the position
+        may_grow = self._is_contract or any(order.is_dormant or order.request.is_stop_entry for order in orders)
+        if bool(falls) + bool(rises) + may_grow < len(both):
+            return both[0]
+        return min(both, key=lambda way: self._try_way(orders, bar, way))
+
+    def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Leg]) -> Decimal:
+        """Follow a way with a copy of the state, and return the cash plus the position's value at the close."""
+        state = self._clearing.state
+        kept = self.held, self._traded, state.net_outflow, state.foreign_cash
+        trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
+        trial.lots = dict(trial.lots)
+        self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
+        waiting = [trial.orders[order.request.id] for order in orders]
+        for leg in way:
+            self._follow(waiting, bar, leg, [])
+        unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
+        value = add(multiply(trial.quantity, unit), self._clearing.balance(self._clearing.rates.currency(self.index)))
+        self.held, self._traded, state.net_outflow, state.foreign_cash = kept
+        state.held[self.index] = self.held
+        return value
+
+    def _follow(self, waiting: list[Working], moment: Moment, leg: Leg, events: list[Event]) -> None:
+        """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`.
+
+        A stop entry fills beyond its trigger. The prices in between came before its position, so they count for all
+        orders but its own stop and target.
+        """
+        entered: dict[str, float] = {}
+        while waiting and (found := first_hit(waiting, moment, leg, entered)):
+            order, hit = found
+            if self._is_contract:
+                reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
+                events += self._liquidate(waiting, moment, Leg(leg.phase, leg.start, reached))
+                if order.request.id not in self.held.orders:
+                    continue
+            if not self._comes_to_rest(order, hit, moment):
+                waiting.remove(order)
+                self._reach(order, hit, moment, events)
+                if hit.worst is not None and order.request.role == "entry":
+                    entered[order.request.id] = float(self._costs.reached(hit))
+            if leg.phase == "inside":
+                leg = Leg(leg.phase, hit.price, leg.end)
+            elif leg.phase == "close" and hit.liquidity == "maker":
+                own = [each for each in waiting if each.request.protects == order.request.id]
+                waiting[:] = [each for each in waiting if each not in own]
+                self._follow(own, moment, beyond(moment, hit.price), events)
+            waiting[:] = [each for each in waiting if each.request.id in self.held.orders]  # it may have ended others
+        if self._is_contract:
+            events += self._liquidate(waiting, moment, leg)
+
+    def _liquidate(self, waiting: list[Working], moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
+        """Liquidate the position if a leg goes that far, and take the entries that end with it from `waiting`."""
+        if events := self._clearing.liquidate(self.index, moment, leg, is_last=is_last):
+            events = self.without_entries(events[0])
+            waiting[:] = [each for each in waiting if each.request.id in self.held.orders]
+        return events
+
+    def without_entries(self, liquidation: Event) -> list[Event]:
+        """Cancel the entries, whose margin may be gone, and return that before the liquidation itself."""
+        at, known_at = liquidation.occurred_at, liquidation.observed_at
+        cancels = [
+            self.end(order, max(at, order.active_at), known_at, LIQUIDATED)
+            for order in [*self.held.orders.values()]
+            if not order.reducing and order.active_at <= known_at
+        ]
+        return [*cancels, liquidation]
+
+    # One order
+
+    def _is_opposed(self, request: OrderRequested) -> bool:
+        held = self.held.quantity
+        return request.is_stop_entry and (held < ZERO if request.side == "buy" else held > ZERO)
+
+    def _comes_to_rest(self, order: Working, hit: Hit, moment: Moment) -> bool:
+        """Turn a stop entry with a limit into a limit order. Return whether it has to be matched anew."""
+        request, limit = order.request, order.request.limit_price
+        if limit is None or not request.is_stop_entry or self._is_opposed(request):
+            return False
+        order.request, order.level = replace(request, order_type="limit", trigger_price=None), float(limit)
+        if moment.kind != BAR:
+            order.active_at = moment.occurred_at
+        if moment.sides:
+            order.may_take = True
+            return True
+        price = self._costs.reached(hit)
+        order.may_take = order.is_taking = price <= limit if request.side == "buy" else price >= limit
+        return not order.may_take
+
+    def _reach(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
+        """Trigger and fill an order that the price has reached.
+
+        A hit on the way to a bar's close is reported like one at its open, so the book learns of it before it sees that
+        close. Otherwise marks and breakers would value a position at a price that it never had.
+        """
+        request, was_taking = order.request, order.is_taking
+        is_limit = request.order_type == "limit"
+        takes = is_limit and (was_taking or hit.liquidity == "taker")
+        order.may_take = order.is_taking = takes and stays_marketable(order, moment)
+        if was_taking and moment.is_coarse:
+            return
+        at = max(moment.starts_at, order.active_at) if hit.phase == "open" else moment.occurred_at
+        sent_at = at if hit.phase == "close" else moment.starts_at
+        observed_at = max(at, sent_at + self._latency_ns, moment.observed_at, self.held.known_at)
+        if request.protects and (entry := self.held.orders.get(request.protects)) and moment.last_at < entry.ends_at:
+            events.append(self.end(entry, at, observed_at, STOPPED))
+        if self._is_opposed(request):
+            events.append(self.end(order, at, observed_at, OPPOSED))
+            return
+        if not (is_limit or order.triggered):
+            order.triggered = True
+            if moment.kind != BAR:  # a tick that is older than the trigger shows prices that are gone
+                order.active_at = at
+            self.await_row(order)
+        if moment.is_coarse and not is_limit:
+            return  # a trade can trigger an order, but if there are quotes, only a quote fills it
+        if not moment.sides:
+            self._trade(order, hit, moment, (at, observed_at), None, events)
+        elif moment.kind == QUOTE:
+            self._walk(order, hit, moment, (at, observed_at), events)
+        elif (size := subtract(reaching(order, moment), traded := self._traded.get(request.side, ZERO))) > ZERO:
+            self._traded[request.side] = add(traded, self._trade(order, hit, moment, (at, observed_at), size, events))
+
+    def _walk(self, order: Working, hit: Hit, quote: Moment, times: tuple[int, int], events: list[Event]) -> None:
+        """Fill an order level by level, at the hit's price or worse. Less than a lot is added to the next level."""
+        worse, total, filled = max if order.request.side == "buy" else min, ZERO, ZERO
+        is_first = order.walked_to is None and hit.liquidity == "taker"
+        levels = list(offered(self.held, order, quote))  # a stop that empties its entry no longer counts as triggered
+        for level, size in levels:
+            price, total = worse(level, hit.price, order.walked_to or level), add(total, size)
+            if size:
+                there = replace(hit, price=price)
+                filled = add(filled, self._trade(order, there, quote, times, subtract(total, filled), events))
+            order.walked_to = None if order.is_dormant else price
+            if order.is_dormant or order.request.id not in self.held.orders:
+                break
+        else:
+            self.held.beyond_depth += is_first and (order.triggered or outlasts(order, quote))
+            if not is_first and is_overdue(order, quote):
+                filled = add(filled, self._trade(order, replace(hit, price=price), quote, times, order.open, events))
+        take(self.held, order.request.side, levels, filled, quote.occurred_at)
+
+    def _trade(
+        self,
+        order: Working,
+        hit: Hit,
+        moment: Moment,
+        times: tuple[int, int],
+        size: Decimal | None,
+        events: list[Event],
+    ) -> Decimal:
+        """Fill an order at one price, from `size` or else from the book's share of the row. Return the quantity."""
+        request, (at, observed_at) = order.request, times
+        price = self._costs.price(order, hit, moment, at)
+        allowed, reason = self._allowed(order, hit, moment, price)
+        if size is not None:
+            quantity = allowed if allowed <= size else plain(floor_to_step(size, self._instrument.lot_size))
+        else:
+            quantity = self._take_volume(allowed, request.side, moment) if allowed and self._costs.share else allowed
+        if quantity:
+            notional = multiply(multiply(price, quantity), self._instrument.multiplier)
+            deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
+            fill = self._fill(order, hit, deal, price, at, observed_at)
+            events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
+            if hit.worst is not None or order.active_at > moment.starts_at:
+                self.held.doubt += self._in_money(quantity, self._costs.doubt(order, hit, moment, at))
+        if not order.open:
+            del self.held.orders[request.id]
+        elif quantity == allowed and not order.is_dormant:
+            events.append(self.end(order, at, observed_at, reason))
+        return quantity
+
+    def _take_volume(self, wanted: Decimal, side: Side, moment: Moment) -> Decimal:
+        """Return the part of a quantity that the book's share of a row still has room for, and count it as traded."""
+        traded = self._traded.get(side, ZERO)
+        quantity = self._costs.capped(wanted, side, moment, traded)
+        self._traded[side] = add(traded, quantity)
+        return quantity
+
+    def _with_cancels(self, request: OrderRequested, fill: Event, bar: Moment) -> list[Event]:
+        """Return a fill, and cancel the resting entries that the book cancels as soon as it learns of that fill.
+
+        On ticks that takes two latencies. On bars it would take until the close, and they could trade meanwhile. The
+        cancels precede a closing fill, so that the book sends no exit for what they might have bought.
+        """
+        has_closed = not self.held.quantity and (request.protects or request.exit_kind == "limit_exit")
+        if not (has_closed or request.is_stop_entry):
+            return [fill]
+        cancels = [
+            self.end(other, fill.occurred_at, fill.observed_at, CLOSED if has_closed else OPPOSED)
+            for other in [*self.held.orders.values()]
+            if other.request.role == "entry" and other.request.side != request.side
+            if other.request.is_stop_entry or (has_closed and other.request.order_type == "limit")
+            if meets_open(other, bar.starts_at, bar.occurred_at) and fill.occurred_at < other.ends_at
+        ]
+        return [*cancels, fill] if has_closed else [fill, *cancels]
+
+    def _in_money(self, quantity: Decimal, per_unit: float) -> float:
+        rate = self._clearing.rates.at(self.index, self._clearing.tape.read().last_price)
+        return per_unit * float(quantity) * float(self._instrument.multiplier) * float(rate)
+
+    def _allowed(self, order: Working, hit: Hit, moment: Moment, price: Decimal) -> tuple[Decimal, str]:
+        """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""
+        request, instrument = order.request, self._instrument
+        left = self.held.quantity if request.side == "sell" else self.held.quantity.copy_negate()
+        if not order.reducing:
+            if price < ZERO:
+                return ZERO, BELOW_ZERO
+            if self._is_contract and self._clearing.lacks_margin(self.index, order.open, price):
+                return ZERO, NO_MARGIN
+            for guard in self.held.orders.values():
+                is_own = guard.request.protects == request.id and guard.level
+                if is_own and would_lose(order, guard, hit, moment, float(price)):
+                    return ZERO, PASSED
+            if request.max_notional is None:
+                return order.open, ""
+            if moment.sides and moment.kind == QUOTE:  # a sale at lower levels is still worth the best bid
+                price = max(price, exact(moment.values[0]))
+            most = floor_to_step(
+                divide(request.max_notional, multiply(price, instrument.multiplier)), instrument.lot_size
+            )
+            unfilled = subtract(order.open, request.quantity)
+            left = add(most, min(unfilled, left))  # less the position, or what the order has filled
+        elif request.protects:
+            lot = self.held.lots.get(request.protects)
+            left = min(left, lot.quantity) if lot else ZERO
+        allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
+        return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
+
+    def _fill(self, order: Working, hit: Hit, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
+        """Book a fill and return its event. The fill of an entry activates the orders that protect it."""
+        request, price = order.request, plain(price)
+        quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)
+        order.open = ZERO if quantity == order.open else plain(subtract(order.open, quantity))
+        if observed_at > order.told_at:  # noqa: PLR1730 # `max` costs five times as much
+            order.told_at = observed_at
+        fill = OrderFilled(
+            id=derived_id(request.id, "exchange", order.answers),
+            key=request.instrument,
+            occurred_at=at,
+            observed_at=order.told_at,
+            book=self._book,
+            cause=request.id,
+            order=request.id,
+            side=request.side,
+            quantity=quantity,
+            price=price,
+            fee=fee,
+            leaves_quantity=order.open,
+            liquidity=deal.liquidity,
+            market_price=plain(self._costs.reached(hit)),
+        )
+        order.answers += 1
+        self._clearing.record(self.index, fill, deal.notional, request.protects)
+        if request.id in self.held.lots:
+            for guard in self.held.orders.values():
+                if guard.is_dormant and guard.request.protects == request.id:
+                    guard.is_dormant, guard.active_at = False, max(guard.active_at, at)
+                    if not guard.level:
+                        self._set_level(guard, at)
+        return fill
+
+    def expire(self, order: Working, known_at: int = 0) -> Event:
+        """End an order at its `ends_at`. The event is observed no earlier than `known_at`."""
+        return self.end(order, order.ends_at, max(order.ends_at + self._latency_ns, known_at), order.cancel_reason)
+
+    def end(self, order: Working, at: int, observed_at: int, reason: str | None, kind: Ending = OrderCanceled) -> Event:
+        """End an order, as expired if there is no reason. That is observed no earlier than the order's last event."""
+        del self.held.orders[order.request.id]
+        return ending(kind, order.request, order.answers, self._book, (at, max(observed_at, order.told_at)), reason)
+
+
+def _is_active(order: Working, moment: Moment, *, from_open: bool) -> bool:
+    """Return whether an order is active at a row's last instant, or at its open if the open may fill the order."""
+    meets_at = max(moment.starts_at, order.active_at) if from_open and order.awaits_row else moment.last_at
+    return order.active_at <= meets_at < order.ends_at
+
+
+def ending(
+    kind: Ending, request: OrderRequested, number: int, book: str, times: tuple[int, int], reason: str | None
+) -> Event:
+    """Build the `number`-th and last event of an order: of this kind, or an expiry if there is no reason."""
+    id, key, order, (at, seen_at) = derived_id(request.id, "exchange", number), request.instrument, request.id, times
+    if reason is None:
+        return OrderExpired(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order)
+    return kind(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order, reason=reason)

@@ -1,0 +1,180 @@
+"""Warms a replay's indicators on the prices before its start, and gives its voters the latest texts from then.
+
+A live book gets its history as a command, which must be signed, small, and safe after a gap. A replay continues at the
+very next row, so its indicators are set directly, and a rule keeps the bars that are still forming.
+"""
+
+from __future__ import annotations
+
+from functools import cached_property
+from hashlib import sha256
+from itertools import compress
+
+import numpy as np
+
+from quorum.agents.common.actions import delisting_times
+from quorum.agents.common.calendar import clocks
+from quorum.agents.common.frame import Floats
+from quorum.agents.common.indicators import REGIME_BARS, learn
+from quorum.agents.common.records import BARS, PRICE
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.agents.series.bars import CLOSE, HIGH
+from quorum.agents.series.evaluate import Evaluate
+from quorum.agents.series.graph import Graph
+from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule
+from quorum.agents.state.market import bars_needed
+from quorum.agents.voting import questions
+from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
+from quorum.archive.reader.corporate_actions import confirmed
+from quorum.archive.reader.files import Place
+from quorum.replay.ports import Predictor
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
+from quorum.storage.replay_inputs import WarmUp
+from quorum.storage.warm_up_events import bar_tables
+
+TOOL_TEXTS_NS = 30 * NS_PER_DAY
+"""How far before the start a voter with tools finds texts."""
+
+
+class Past:
+    """The market data from `from_ns` to before `start_ns`, for books with the instruments of `book`."""
+
+    def __init__(self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0) -> None:
+        """Find where the data begins. There may be none."""
+        self._archive, self._book, self._end = archive, book, start_ns or 0
+        self._members = np.array([each.is_member(self._end) for each in book.instruments])
+        whole = self._whole = self._open(from_ns)
+        self._first: int = next((frame.observed_at.item(0) for frame in (whole.frames() if whole else ())), self._end)
+        self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
+        self._texts_since: dict[int, list[Event]] = {}
+        self._wanted_from = self._end
+
+    def __bool__(self) -> bool:
+        """Return whether there is any data."""
+        return self._first < self._end
+
+    def used(self, *, is_enough: bool) -> WarmUp:
+        """Describe the data that `warm` has read."""
+        return WarmUp(self._first, self._wanted_from, self._digest(self._wanted_from), is_enough)
+
+    def equals(self, used: WarmUp | None) -> bool:
+        """Return whether this is the data on which a run has warmed up; None if it had none."""
+        return self._digest(used.from_ns) == used.sha256 if used else not self
+
+    def _digest(self, from_ns: int) -> str:
+        source, times, values = self._open(max(from_ns, self._first)), sha256(), sha256()
+        for frame in source.unsplit_frames() if source else ():
+            times.update(frame.observed_at.tobytes())
+            values.update(frame.values.tobytes())
+        for text in self._texts(self._book):
+            values.update(encode(text))
+        return sha256(times.digest() + values.digest()).hexdigest()
+
+    def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
+        """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
+        from quorum.strategies.compile import Compiled  # noqa: PLC0415 - most replays have no past
+        from quorum.strategies.model.predictor import BatchPredictor  # noqa: PLC0415
+
+        book, market, periods = desk.book, desk.market, desk.book.features
+        # This must not depend on the rule: books with the same features share their questions to models.
+        longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
+        for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
+            if len(bars):
+                learn(market.state.rows, k, bars[:, HIGH : CLOSE + 1].copy(), market.settings)
+        if wanted := desk.voting.chart.bars_wanted:
+            for k, bars in enumerate(self._latest(periods.bar_s, max(longest, wanted // SETTLED))[1]):
+                desk.voting.chart.learn(k, bars[-wanted:])
+        needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
+        is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
+        listed = self._members & (delisting_times(self._actions, tuple(desk.view.instruments)) == NEVER)
+        if runner := desk.strategy.runner:
+            values, forming = self.state_of(runner.graph, Compiled(without_rule(runner.graph)))
+            runner.restart(values, forming)
+            is_enough &= is_warm(runner.graph, values, listed)
+        if isinstance(predictor, BatchPredictor):
+            features = predictor.features
+            features.values, features.forming = self.state_of(features.graph, features.evaluate)
+            is_enough &= is_warm(features.graph, features.values, listed)
+        return is_enough
+
+    def state_of(self, graph: Graph, evaluate: Evaluate) -> tuple[Floats, Floats]:
+        """Return the values and forming bars of a rule's or a model's graph at the start. Raises ArchiveError."""
+        needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
+        source, _ = self._latest(graph.timeframes[0], needed)
+        frames = source.unsplit_frames(in_latest_shares=True) if source else ()
+        try:
+            return advance(graph, evaluate, frames, self._actions, self._end)
+        except ValueError as error:
+            raise ArchiveError(
+                f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
+            ) from None
+
+    @cached_property
+    def _actions(self) -> list[ActionTaken]:
+        return confirmed(self._whole.corporate_actions() if self._whole else (), self._end)
+
+    def vet_texts(self, desk: Desk) -> list[Event]:
+        """Let a warm desk vet the earlier texts, and return each with the decisions on it. None causes a question.
+
+        A claim of a crash is checked against the last close before the start.
+        """
+        events: list[Event] = []
+        if not (texts := self._texts(desk.book)):
+            return events
+        prices = desk.market.state.rows[:, PRICE]
+        before = prices.copy()
+        for k, bars in enumerate(self._latest(desk.book.features.bar_s, REGIME_BARS)[1]):
+            prices[k] = bars[-1, CLOSE] if len(bars) else 0.0
+        for text in texts:
+            events += text, *(decisions := desk.handle(text))
+            for decision in decisions:
+                if isinstance(decision, NewsVetted):
+                    desk.market.on_news_vetted(decision)
+                    questions.include(desk.voting, decision)
+                elif isinstance(decision, NewsDiscarded):
+                    questions.on_news_discarded(desk.voting, decision)
+        prices[:] = before  # no order may rest on a price from before the start
+        return events
+
+    def _texts(self, book: Book) -> list[Event]:
+        """Return at least the texts that a book's first question can show. Its window counts in trading time."""
+        if not (book.asked and self._whole):
+            return []
+        window, distinct = book.text.window_min * NS_PER_MIN, set(clocks(book).values())
+        since = self._end - max(window, TOOL_TEXTS_NS if book.has_tools else 0)
+        while since > self._first and any(clock.age(since, self._end) < window for clock in distinct):
+            since -= NS_PER_DAY
+        if since not in self._texts_since:
+            self._texts_since[since] = list(self._whole.texts(max(since, self._first)))
+        return self._texts_since[since]
+
+    def _latest(self, bar_s: int, needed: int) -> tuple[Archive | None, list[Floats]]:
+        """Return enough data to settle an average of `needed` bars, or all, and each instrument's bars in it."""
+        count = SETTLED << needed.bit_length()  # rounded up, so that the candidates of a search share it
+        length = (count + 2) * bar_s * NS_PER_S  # the bars at both ends may be incomplete
+        while (bar_s, count) not in self._found:
+            start = max(self._first, self._end - length)
+            source = self._open(start)
+            found = bar_tables(source.unsplit_frames(in_latest_shares=True), self._book, bar_s) if source else []
+            is_enough = min(map(len, compress(found, self._members)), default=0) >= count
+            if start == self._first or is_enough:
+                self._wanted_from = min(self._wanted_from, max(0, self._end - length) if is_enough else 0)
+                self._found[bar_s, count] = source, [bars[:, 1:].copy() for bars in found]
+            length *= 2
+        return self._found[bar_s, count]
+
+    def _open(self, start_ns: int) -> Archive | None:
+        try:
+            return (
+                open_archive(self._archive, self._book, start_ns, self._end, named_at=self._end)
+                if start_ns < self._end
+                else None
+            )
+        except NoMarketDataError:
+            return None

@@ -1,0 +1,126 @@
+"""Where live books keep their events, as the programs around them see it: on Kafka, or in a SQLite file.
+
+Commands, feeds and viewers know only this interface. `streams.kafka_log` and `streams.embedded.log` implement it.
+"""
+
+from __future__ import annotations
+
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Protocol, TypeVar
+
+from quorum.schemas.base import Event
+from quorum.schemas.errors import LogError
+from quorum.schemas.topics import FILLS, ORDERS
+from quorum.streams.supervision import why_failed
+
+if TYPE_CHECKING:
+    from quorum.connectors.feeds.protocol import Stream
+    from quorum.reports.explain.event_search import Marks, Span
+    from quorum.schemas.events.control import Command
+    from quorum.schemas.events.placements import DifferenceFound
+    from quorum.streams.desk.bookhost import BookHost
+    from quorum.streams.ops.command_outcome import Outcome
+    from quorum.streams.ops.live_timelines import Follower
+    from quorum.streams.ops.overview import Watcher
+
+E = TypeVar("E", bound=Event)
+
+
+class Publisher(Protocol):
+    """Writes events to their topics, in order. Every method raises LogError if an event was not accepted."""
+
+    def send(self, event: Event) -> None:
+        """Queue an event. Raises BufferError if too many are waiting."""
+
+    def poll(self, wait_s: float = 0.0) -> None:
+        """Wait up to `wait_s` for the queued events to leave."""
+
+    def confirm(self) -> None:
+        """Wait until all queued events are stored."""
+
+    def publish(self, events: Iterable[Event]) -> None:
+        """Send events, and wait until they are stored."""
+
+
+class Tail(Protocol):
+    """Follows one topic. One thread at a time may use it."""
+
+    def catch_up(self) -> Iterator[list[Event]]:
+        """Yield the events up to the topic's present end, in batches."""
+
+    def poll(self, wait_s: float) -> list[Event]:
+        """Return the next events, or none after `wait_s`."""
+
+    def close(self) -> None:
+        """Disconnect. A later call continues where this one ended."""
+
+
+class EventLog(ABC):
+    """The topics of some live books. Methods raise one of `errors` if they cannot be reached."""
+
+    where: str
+    """Name of the place in messages."""
+    namespace = ""
+    """Tells this log from others in the same place."""
+    errors: tuple[type[Exception], ...] = (LogError,)
+
+    @abstractmethod
+    def deployment(self) -> str:
+        """Return the unique name for which commands are signed."""
+
+    def why_failed(self, part: str, error: BaseException) -> str:
+        """Return why a part of a worker has ended, or an empty string if it has crashed."""
+        return why_failed(part, error)
+
+    # Writing
+
+    @abstractmethod
+    def publisher(self, clock: Callable[[], int] = time.time_ns) -> Publisher:
+        """Return a new publisher. `clock` returns the time of writing, in ns."""
+
+    @abstractmethod
+    def submit(self, command: Command, until: float) -> Outcome:
+        """Write a command, and wait for its journal entry or its refusal until this monotonic time, in s."""
+
+    # Reading
+
+    @abstractmethod
+    def events(self, topic: str, book: str) -> Iterator[Event]:
+        """Yield a book's events on a topic, oldest first. An event may be repeated."""
+
+    @abstractmethod
+    def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
+        """Yield a book's events on a topic in growing blocks, newest block first, each in order.
+
+        Without `book`, yield all events of a topic that is not divided by book.
+        """
+
+    @abstractmethod
+    def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
+        """Yield recent market data and texts of these streams, each stream's newest event first."""
+
+    @abstractmethod
+    def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
+        """Yield a book's journal in batches. With `host`, restore that from the newest snapshot, and begin there."""
+
+    @abstractmethod
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        """Yield the events of these types that contain one of the marks, newest first. See `Finder`."""
+
+    @abstractmethod
+    def tail(self, topic: str, book: str = "", since: int = 0) -> Tail:
+        """Follow a topic, or one book's events on it, from those written at `since`, in ns."""
+
+    @abstractmethod
+    def watcher(self, newest: Mapping[str, int] | None = None) -> Watcher:
+        """Return a watcher of the topics in `newest`, which says how many records of each are enough."""
+
+    @abstractmethod
+    def follower(self, history_s: float) -> Follower:
+        """Return a follower that keeps the market data and texts of this many seconds."""
+
+    def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
+        """Return a book's orders followed by a real venue's answers, and what does not fit among them."""
+        return [*self.events(ORDERS, book), *self.events(FILLS, book)], []

@@ -1,0 +1,102 @@
+"""Describes what new settings would do to a running book, before they are sent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from quorum.agents.common.changes import Outstanding, change_refusal, differences, surviving
+from quorum.agents.desk import Desk
+from quorum.agents.risk.checks import withdrawable
+from quorum.agents.running import bars_needed_by, continued, outstanding_in
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.strategies.runtime import live
+from quorum.streams.event_log import EventLog
+from quorum.streams.journal.registry import Registry
+from quorum.streams.ops.changes import present_state
+
+MAX_SHOWN = 80
+"""Maximum length of a displayed setting, in characters."""
+LIMITS = ("risk", "breakers", "rag", "accounts")
+"""Sections whose change needs a reason."""
+
+
+def changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
+    """Yield the book's name and the path of each limit that differs from the running book's."""
+    running = {book.name: book for book in registry.books}
+    for book in books:
+        for path, _, _ in differences(running.get(book.name, book), book):
+            if path.partition(".")[0] in LIMITS:
+                yield f"{book.name}: {path}"
+
+
+def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
+    """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
+    found = list(differences(before, after))
+    if not found:
+        return
+    for path, old, new in found:
+        yield f"  {path}: {_shown(old)} -> {_shown(new)}"
+    if after.accounts and (before.accounts, before.instruments) != (after.accounts, after.instruments):
+        yield "  a running executor obeys lower limits; for other changes of accounts or instruments, restart it"
+    try:
+        host = present_state(event_log, before.name, after.code)
+    except BookError as error:
+        yield f"  its positions cannot be shown, and a desk on this machine cannot continue it: {error}"
+        return
+    desk = host.running.desk
+    if desk is None:
+        return
+    held = {name: what for name, what in outstanding_in(desk).items() if what != Outstanding()}
+    refusal = change_refusal(before, after, held, withdrawable(desk.view))
+    if refusal:
+        raise BookError(f"{before.name} cannot be changed now: {refusal}")
+    yield from _commanded_limits(desk, after)
+    kept_flat = {each.id: each.kept_flat for each in after.instruments}
+    for name, what in held.items():
+        yield f"  closes {what} in {name}, because {why}" if (why := kept_flat[name]) else f"  keeps {what} in {name}"
+    if after.cash != before.cash:
+        way = "in" if after.cash > before.cash else "out"
+        yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"
+    yield "  entry orders that are still working are canceled and decided again under the new settings"
+    if any(each.price and each.role != "entry" and not each.canceling for each in desk.view.orders.working.values()):
+        yield "  the rule's limit exits are canceled too, and return once the rule asks for them again"
+    yield from rule_effects(desk, after, host.now)
+
+
+def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
+    """Yield what becomes of each limit that a command has set."""
+    kept = surviving(desk.book.risk, after.risk, desk.view.risk.changes)
+    for name, value in desk.view.risk.changes.items():
+        fate = "stays so" if name in kept else f"becomes {_shown(getattr(after.risk, name))}"
+        yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"
+
+
+def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
+    """Yield lines that describe how a book's rule continues under new settings."""
+    new = continued(desk, after, live(after.code))
+    if new.strategy.portfolio:
+        if not new.view.strategy.weights.period_ends_at:
+            when = "vote" if after.votes_on_weights else "bar"
+            yield f"  the portfolio rebalances with the next {when}, and closes positions that it does not want"
+    elif after.strategy.rule != desk.book.strategy.rule:
+        if new.strategy.runner is None:
+            yield "  the new rule takes over open positions; they keep their stops and targets"
+        elif any(side is not None for side in new.view.strategy.rule.sides):
+            yield "  the new rule continues from the position that the old one wanted; stops and targets stay"
+        else:
+            yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
+    if needed := bars_needed_by(new, now):
+        yield (
+            f"  the rule needs about {needed:,} more bars, and gives no signal to enter or exit where they are missing;"
+            " `quorum live --warm-up` skips the wait"
+        )
+    if new.view.risk.constraint("rule"):
+        yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
+
+
+def _shown(value: object) -> str:
+    if value is None:
+        return "(none)"
+    text = ", ".join(f"{name} {item}" for name, item in value.items()) if isinstance(value, dict) else str(value)
+    return text if len(text) <= MAX_SHOWN else f"{text[:MAX_SHOWN]}…"

@@ -1,0 +1,208 @@
+"""The host of a feed: publishes each of its events once, and restarts it when its source fails.
+
+A feed's position is read from the log; there is no other cursor. Only the host uses clock and randomness.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+import time
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from logging import INFO, WARNING, getLogger
+from typing import Any, NamedTuple
+
+from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.checks import check
+from quorum.schemas.errors import FeedError, LogError, RefusedError
+from quorum.schemas.events.notices import Severity
+from quorum.streams.event_log import EventLog
+from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.monitoring.health import Health
+from quorum.streams.monitoring.metrics import FeedMeter
+from quorum.streams.supervision import Part, Turns, until_stopped
+
+POLL_S = 0.2
+"""Interval at which the host checks the clock, the log's answers and the stop signal."""
+QUEUE_FULL_S = 5.0
+LOGGED_CHARS = 200
+LOG_EVERY_NS = 10 * NS_PER_S
+"""Minimum interval between log messages with the same reason for a refusal. Every refusal is counted."""
+MAX_REASONS = 1_000
+log = getLogger("quorum.feed")
+
+
+class FeedAlert(NamedTuple):
+    """A change in the health of an instrument's data."""
+
+    key: str
+    severity: Severity
+    text: str
+
+
+class HostSink:
+    """The sink of one feed: validates, drops recent duplicates, publishes and counts. Only the feed's loop calls it."""
+
+    def __init__(
+        self,
+        send: Callable[[Event], None],
+        meter: FeedMeter,
+        now: Callable[[], int] = time.time_ns,
+        on_alert: Callable[[FeedAlert], None] = lambda _: None,
+    ) -> None:
+        """`send` publishes an event; `now` returns the time in ns."""
+        self._send, self._meter, self._now, self._on_alert = send, meter, now, on_alert
+        self._recent_ids = RecentIds()
+        self.since: dict[Stream, Newest] = {}
+        """Newest event of each stream."""
+        self.last_received_at = now()
+        """When the source last sent anything, in ns."""
+        self._logged: dict[str, int] = {}
+
+    def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
+        """Continue from the topics: `since` has the newest event of each stream, `ids` those of recent events."""
+        self.since.update(since)
+        for id_ in ids:
+            self._recent_ids.add(id_)
+
+    def now(self) -> int:
+        return self._now()
+
+    def heartbeat(self) -> None:
+        self.last_received_at = self._now()
+
+    def put(self, event: Event) -> None:
+        self.heartbeat()
+        try:
+            check(event)
+        except RefusedError as error:
+            self.refuse(str(error))
+            return
+        stream = (type(event), event.key)
+        if not self._recent_ids.add(event.id):
+            self._meter.skipped("already published")
+            return
+        self._send(event)
+        self.since[stream] = Newest(event.occurred_at, event.id)
+        self._meter.published(event)
+
+    def skip(self, why: str) -> None:
+        self.heartbeat()
+        self._meter.skipped(why)
+
+    def refuse(self, reason: str, message: str = "") -> None:
+        self._meter.refused()
+        now = self._now()
+        if now - self._logged.get(reason, -LOG_EVERY_NS) < LOG_EVERY_NS:
+            return
+        if len(self._logged) >= MAX_REASONS:
+            self._logged.clear()
+        self._logged[reason] = now
+        log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
+
+    def alert(self, key: str, severity: Severity, text: str) -> None:
+        log.log(INFO if severity == "info" else WARNING, text)
+        self._on_alert(FeedAlert(key, severity, text))
+
+
+class FeedHost(Part):
+    """A feed, run as part of a worker."""
+
+    def __init__(
+        self,
+        event_log: EventLog,
+        name: str,
+        feed: Feed,
+        health: Health,
+        *,
+        stale_s: float = 0.0,
+        jitter: Callable[[], float] = random.random,
+        on_alert: Callable[[FeedAlert], None] = lambda _: None,
+    ) -> None:
+        """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
+        self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
+        self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
+        self._meter = FeedMeter(name, feed.streams)
+        self._publisher = event_log.publisher()
+        self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert)
+        health.probe(f"feed {name} is heard", self._silence)
+
+    def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
+        """Continue these streams from there, unless the log has events of them. `ids` count as published."""
+        self._sink.resume(since, ids)
+
+    def turns(self) -> Turns:
+        """Publish the feed's events. Raises LogError if the log does not accept them."""
+        self._sink.resume(*newest_events(self._event_log, self._feed.streams))
+        try:
+            with asyncio.Runner() as runner, until_stopped():
+                while True:
+                    yield from self._call_source(runner)
+        finally:
+            self._meter.forget()
+        self._publisher.confirm()
+
+    def _call_source(self, runner: asyncio.Runner) -> Turns:
+        """Run the feed until it fails or falls silent. Then wait before the next call."""
+        self._sink.heartbeat()
+        call = runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since)))
+        try:
+            while not call.done():
+                if reason := self._silence():
+                    raise FeedError(reason)  # noqa: TRY301 - it is a failure like any other
+                yield 0
+                self._turn(runner, asyncio.wait([call], timeout=POLL_S))
+            call.result()
+            raise FeedError(f"{self._name}: run() returned, but a feed must run until it is canceled")  # noqa: TRY301
+        except (FeedError, OSError) as error:
+            pause_s = self._pause_s(error)
+            log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
+            until = time.monotonic() + pause_s
+            while time.monotonic() < until:
+                yield 0
+                self._turn(runner, asyncio.sleep(min(POLL_S, pause_s)))
+            self._health.running(self._part)
+        finally:
+            runner.run(_cancel(call))
+
+    def _turn(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
+        """Run the feed's event loop during a wait, then handle the log's answers."""
+        runner.run(wait)
+        self._publisher.poll()
+        self._meter.update_staleness(self._sink.now())
+
+    def _pause_s(self, error: Exception) -> float:
+        """Return how long to wait: longer each time, randomized, and never less than the source asks for."""
+        self._meter.failed()
+        asked_s = getattr(error, "retry_after_s", 0.0)
+        return self._health.restarting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
+
+    def _silence(self) -> str:
+        """Return a message if the source is silent, otherwise an empty string."""
+        silent_s = (self._sink.now() - self._sink.last_received_at) / NS_PER_S
+        return f"{self._name}: silent for {silent_s:,.0f} s" if 0 < self._stale_s < silent_s else ""
+
+    def _send(self, event: Event) -> None:
+        try:
+            self._publisher.send(event)
+        except BufferError:  # the log is slower than the source: let the source wait
+            self._publisher.poll(QUEUE_FULL_S)
+            try:
+                self._publisher.send(event)
+            except BufferError:
+                raise LogError(f"{self._name}: the log has accepted no records for {QUEUE_FULL_S:g} s") from None
+
+
+async def _cancel(call: asyncio.Task[Any]) -> None:
+    call.cancel()
+    await asyncio.wait([call])
+    if not call.cancelled() and (error := call.exception()) is not None and not isinstance(error, FeedError | OSError):
+        raise error
+
+
+def newest_events(event_log: EventLog, streams: Sequence[Stream]) -> tuple[dict[Stream, Newest], list[str]]:
+    """Return the newest event of each stream that has one in the log, and the ids of recent events."""
+    oldest_first = [*event_log.newest_of(streams)][::-1]
+    found = {(type(event), event.key): Newest(event.occurred_at, event.id) for event in oldest_first}
+    return found, [event.id for event in oldest_first]

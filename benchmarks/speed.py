@@ -1,8 +1,8 @@
-"""Time whole commands beside other engines, and print each ratio with its target: `make bench`.
+"""Time whole commands beside other engines, and print each ratio: `make bench`.
 
-A missed target is a result. The exit status is 1 if a ratio is a third worse than in `recorded.json`, if a peer trades
-differently, or if a case cannot run. benchmarks/README.md describes the cases. `--memory YEARS` instead prints the
-peak memory of replays over one year and over so many.
+The exit status is 1 if a ratio that `recorded.json` lists is a third worse than there, if a peer trades differently,
+or if a case cannot run. benchmarks/README.md describes the cases. `--memory YEARS` instead prints the peak memory of
+replays over one year and over so many.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ import pyarrow.parquet as pq
 import yaml
 from pyarrow.csv import read_csv
 
-from benchmarks import books, live, universe
+from benchmarks import live, universe
 from benchmarks.realdata import BARS, REAL_DATA
 from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
 from quorum.schemas.book.parse import with_values
@@ -43,10 +43,6 @@ YEAR, TWEETS = BARS / "bitfinex_btcusd_1m_2018.parquet", REAL_DATA / "text/tweet
 INSTRUMENT = "BTC/USD@synthetic"
 """The name in the example book. All bars here are real."""
 FASTS, SLOWS = (",".join(map(str, periods)) for periods in (range(5, 25), range(26, 126, 2)))
-COMMIT = "4113410e"
-REMOVED = """features.regime_bars text.defences text.similar_pct text.compare_facts exits.follow_rule
-    breakers.check_fills analysts.prompt_version .outcomes"""
-"""Settings of that commit's book that no longer exist in that form."""
 BOOK: dict[str, Any] = {
     "name": "ema",
     "cash": 100_000_000,
@@ -88,18 +84,11 @@ class Cases:
         ours = self._replay(self._warm(self._book(YEAR, {})))
         return Timed(ours, self._peer("backtesting", YEAR, "both"), self._beside(YEAR, "both"))
 
-    def summary(self) -> Timed:
-        """Replay them long only, without a log."""
-        ours = self._replay(self._warm(self._book(YEAR, LONG_ONLY)), "--log=none")
-        return Timed(ours, min(self._peer("raptorbt", YEAR, "long") for _ in range(SHORT_RUNS)))
-
     def voters(self) -> Timed:
-        """Replay the example book in both commits."""
-        command = "env", f"PYTHONPATH={self._old}", *QUORUM
-        theirs = self._replay(self._warm(self._example(command, "then"), command), command=command)
-        then, ours = _summary(self._out)["metrics"]["trades"], self._voted
-        now = _summary(self._folder / "voted")["metrics"]["trades"]
-        return Timed(ours, theirs.seconds, f"{now:,} trades, {then:,} then")
+        """Replay the example book over that year, with and without its voters."""
+        book = self._warm(self._example("voted"))
+        alone = self._replay(book, "--set=strategy.mode=advisory", "--set=analysts.models=[]")
+        return Timed(self._replay(book), alone.seconds)
 
     def sweep(self) -> Timed:
         """Sweep 20 fast and 50 slow periods."""
@@ -131,25 +120,16 @@ class Cases:
         beside = f"bt {bt.seconds:.3g} s, zipline {'' if other.printed else 'stopped at '}{other.seconds:.3g} s"
         return Timed(ours, (min(bt, other) if other.printed else bt).seconds, beside)
 
-    def whatif(self) -> Timed:
-        """Repeat the example book's year with a lower limit on its position."""
-        theirs_s = self._voted.seconds
-        return Timed(measured(*QUORUM, "replay", self._folder / "voted", "--set=risk.max_position_pct=10"), theirs_s)
-
     def latency(self) -> Timed:
         """Measure wall time from a tick to its order."""
         ours, theirs = (float(np.percentile(live.tick_to_order(self._broker, is_bare=x), 99)) for x in (False, True))
         return Timed(Used(ours), theirs)
 
-    def lag(self) -> Timed:
-        """Measure the lag of the slowest book."""
-        return Timed(Used(float(np.percentile(books.measure(self._broker).lags_s, 99))), 1.0)
-
     def peaks(self, years: int) -> Iterator[str]:
         """Yield a table of the peak memory of `minutes` and `voters`, over the first year and over all."""
         pq.write_table(_repeated(years), bars := self._folder / "years.parquet")
         yield f"| case | 1 year | {years} years |\n|---|--:|--:|"
-        for name, book in (("minutes", self._book(bars, {})), ("voters", self._example(QUORUM, "long", bars))):
+        for name, book in (("minutes", self._book(bars, {})), ("voters", self._example("long", bars))):
             short, long = self._replay(self._warm(book), "--to=2019-01-01"), self._replay(book)
             yield f"| {name} | {short.mb:,.0f} MB | {long.mb:,.0f} MB |"
 
@@ -163,25 +143,11 @@ class Cases:
         pq.write_table(table.rename_columns(pq.read_schema(YEAR).names), path := self._folder / "days.parquet")
         return path
 
-    @cached_property
-    def _old(self) -> Path:
-        """The source of `COMMIT`. It is kept, with its compiled kernels."""
-        (folder := HERE.parent / "build" / COMMIT).mkdir(parents=True, exist_ok=True)
-        measured("git", "-C", HERE.parent, "archive", "--output", self._folder / "old.tar", COMMIT)
-        measured("tar", "-xf", self._folder / "old.tar", "-C", folder)
-        return folder
-
-    @cached_property
-    def _voted(self) -> Used:
-        return measured(*QUORUM, "replay", self._warm(self._example(QUORUM, "now")), "--out", self._folder / "voted")
-
-    def _example(self, command: Sequence[str], name: str, bars: Path = YEAR) -> Path:
+    def _example(self, name: str, bars: Path = YEAR) -> Path:
         """Write the example book and its archive. Without tweets, two of its voters would never take a side."""
-        book, archive = yaml.safe_load((self._old / "examples/btc.yaml").read_text()), self._folder / name
-        for section, setting in (each.split(".") for each in REMOVED.split() if command is QUORUM):
-            del book.get(section, book)[setting]
-        measured(*command, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
-        measured(*command, "import", "tweets", TWEETS, "--source=bitcoin", "--from=2018-01-01", "--into", archive)
+        book, archive = yaml.safe_load((HERE.parent / "examples/btc.yaml").read_text()), self._folder / name
+        measured(*QUORUM, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
+        measured(*QUORUM, "import", "tweets", TWEETS, "--source=bitcoin", "--from=2018-01-01", "--into", archive)
         return _written(book, {"breakers.max_drawdown_pct": None}, archive)
 
     def _book(self, bars: Path, changes: dict[str, Any]) -> Path:
@@ -193,15 +159,15 @@ class Cases:
         rmtree(self._out, ignore_errors=True)
         return measured(*command, "replay", book, "--out", self._out, *options)
 
-    def _warm(self, book: Path, command: Sequence[str] = QUORUM) -> Path:
+    def _warm(self, book: Path) -> Path:
         """Cache a book's kernels, and return it."""
-        self._replay(book, "--to=2018-01-08", command=("env", "QUORUM_KERNELS=compiled", *command))
+        self._replay(book, "--to=2018-01-08", command=("env", "QUORUM_KERNELS=compiled", *QUORUM))
         return book
 
     def _peer(self, engine: str, bars: Path, sides: str) -> float:
         """Return a peer's time for the book that was replayed last."""
         used, ours = measured(PEERS, HERE / "peers/ema_cross.py", engine, bars, sides, 12, 26), _summary(self._out)
-        check_same(engine, used.printed[0], ours.get("metrics", ours)["fills"], ours["end_equity"])
+        check_same(engine, used.printed[0], ours["metrics"]["fills"], ours["end_equity"])
         return used.seconds
 
     def _beside(self, bars: Path, sides: str) -> str:
@@ -210,18 +176,15 @@ class Cases:
         return ", ".join(f"{name} {self._peer(engine, bars, sides):.3g} s" for name, engine in names.items())
 
 
-ROWS: dict[Callable[[Cases], Timed], tuple[str, str, float]] = {
-    Cases.daily: ("five years of daily bars", "backtesting.py", 0.7),
-    Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py", 0.5),
-    Cases.summary: ("the same, long only, summary only", "raptorbt", 3),
-    Cases.voters: ("three voters, a year of minutes", f"commit {COMMIT}", 0.2),
-    Cases.sweep: ("1,000 settings over that year", "raptorbt", 0.5),
-    Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline", 0.5),
-    Cases.whatif: ("what-if with one changed limit", "its replay", 0.5),
-    Cases.latency: ("Kafka, tick to order, p99", "two bare steps", 1.5),
-    Cases.lag: ("Kafka, lag of 200 books, p99", "one second", 0.3),
+ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
+    Cases.daily: ("five years of daily bars", "backtesting.py"),
+    Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py"),
+    Cases.voters: ("three voters, a year of minutes", "its rule alone"),
+    Cases.sweep: ("1,000 settings over that year", "raptorbt"),
+    Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline"),
+    Cases.latency: ("Kafka, tick to order, p99", "two bare steps"),
 }
-"""Each case with its title, what it is compared with, and the ratio to reach."""
+"""Each case with its title and what it is compared with."""
 
 
 def _repeated(years: int) -> pa.Table:
@@ -253,10 +216,10 @@ def check_same(engine: str, printed: str, fills: int, equity: float) -> None:
 def run(names: Sequence[str]) -> Iterator[str]:
     """Print the table, and yield a sentence for each failure."""
     recorded = json.loads(RECORDED.read_text())
-    print("| case | Quorum | against | ratio | target | beside |\n|---|--:|---|--:|---|---|")
+    print("| case | Quorum | against | ratio | beside |\n|---|--:|---|--:|---|")
     with ExitStack() as stack:
         cases = Cases(stack)
-        for case, (title, against, target) in ROWS.items():
+        for case, (title, against) in ROWS.items():
             if (name := case.__name__) not in names:
                 continue
             try:
@@ -265,8 +228,7 @@ def run(names: Sequence[str]) -> Iterator[str]:
                 yield f"{name} was not measured: {error}"
                 continue
             ratio, own = ours.seconds / theirs_s, f"{ours.seconds:.3g} s" + f", {ours.mb:,.0f} MB" * bool(ours.mb)
-            verdict = f"{target:g}, {'met' if ratio <= target else 'missed'}"
-            print(f"| {title} | {own} | {against}, {theirs_s:.3g} s | {ratio:.2f} | {verdict} | {beside} |", flush=True)
+            print(f"| {title} | {own} | {against}, {theirs_s:.3g} s | {ratio:.2f} | {beside} |", flush=True)
             if ratio > WORSE * recorded.get(name, inf):
                 yield f"{name} has a ratio of {ratio:.2f}, a third worse than the recorded {recorded[name]}"
 

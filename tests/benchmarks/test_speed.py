@@ -1,4 +1,4 @@
-"""`make bench` fails on a worse ratio, on other trades and on a broken case, but not on a missed target."""
+"""`make bench` fails on a worse ratio, on other trades and on a broken case."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ def test_fails_if_a_ratio_is_a_third_worse(
         return speed.Timed(measured(sys.executable, "-c", "exit('no data')"), 1.0)
 
     monkeypatch.setattr(os, "environ", dict(os.environ))
-    monkeypatch.setattr(speed, "ROWS", dict.fromkeys((broken, daily), ("case", "peer", 0.01)))
+    monkeypatch.setattr(speed, "ROWS", dict.fromkeys((broken, daily), ("case", "peer")))
     first, *others = speed.run(["broken", "daily"])
     assert first.endswith("no data")
     assert len(others) == failures
-    assert "0.01, missed" in capsys.readouterr().out
+    assert "peer, 1 s" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("printed", ["3 100.0", "2 100.02", "2 nan"])

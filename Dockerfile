@@ -12,9 +12,9 @@ RUN sed -n '/^setuptools==/,/# via/p' requirements/dev.lock > requirements/build
     && pip install --quiet --require-hashes --only-binary :all: -r requirements/build.lock \
     && /opt/quorum/bin/pip install --quiet --require-hashes --only-binary :all: -r requirements/runtime.lock
 # List the image's Python dependencies in CycloneDX format: /opt/quorum/sbom.cdx.json.
-COPY pyproject.toml .
+COPY pyproject.toml deploy/sbom.lock ./
 RUN python -m venv /opt/sbom \
-    && /opt/sbom/bin/pip install --quiet --require-hashes --only-binary :all: -r requirements/sbom.lock \
+    && /opt/sbom/bin/pip install --quiet --require-hashes --only-binary :all: -r sbom.lock \
     && /opt/sbom/bin/cyclonedx-py requirements --pyproject pyproject.toml --output-reproducible \
         --output-file /opt/quorum/sbom.cdx.json requirements/runtime.lock
 COPY . .

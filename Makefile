@@ -10,9 +10,14 @@ PYTEST = $(PY) -m pytest -q -p no:schemathesis $(if $(filter-out 0,$(WORKERS)),-
 # Container images often set this. Every process would then compile the libraries that it imports again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help
-help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
+ROWS = '/^[a-z]/ && NF == 2 { printf "  make %-14s %s\n", $$1, $$2 }'
+
+.PHONY: help more
+help:
+	@awk -F ':.* ## ' $(ROWS) Makefile
+
+more: ## List the targets for long checks, Kafka and releases
+	@awk -F ':.* #: ' $(ROWS) Makefile
 
 .PHONY: setup
 setup: .venv/.ready ## Build .venv from the lock (rebuilds only if the lock has changed)
@@ -28,7 +33,7 @@ live: $(or $(wildcard .venv/.ready),.venv/.paper) ## Trade an invented market wi
 	@.venv/bin/quorum paper examples/live.yaml --yes
 
 .PHONY: live-kafka
-live-kafka: .venv/.ready ## The same on a local Kafka broker (needs a JDK and Maven, no Docker)
+live-kafka: .venv/.ready #: Run `make live` on a local Kafka broker (needs a JDK and Maven, no Docker)
 	@$(PY) deploy/kafka/broker.py .venv/bin/quorum live examples/live.yaml --set name=live-kafka --feeds implied --serve \
 	    --lake .kafka/lake --yes
 
@@ -40,16 +45,20 @@ serve: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Ex
 test: .venv/.ready ## Run the quick tests; WORKERS=0 runs them in one process
 	@QUORUM_TIER=quick $(PYTEST)
 
+.PHONY: test-standard
+test-standard: .venv/.ready #: Run the other tests that need no server
+	@QUORUM_TIER=standard $(PYTEST)
+
 # More processes than cores, because many of these tests wait for servers.
 test-slow nightly: WORKERS = $(shell expr $(CORES) + 2)
 
 .PHONY: test-slow
-test-slow: kernels ## Run the tests that .ci/run adds: with Kafka, a browser, PostgreSQL and S3
+test-slow: kernels #: Run the tests with Kafka, a browser, PostgreSQL and S3
 	@QUORUM_TIER=slow $(PYTEST) -p tests.kafka
 
 .PHONY: nightly
 nightly: export QUORUM_TIER = nightly
-nightly: kernels lint docs crosscheck sdks versions local-model ## Run everything at full size, with long simulations and fuzzing
+nightly: kernels lint docs crosscheck sdks versions local-model #: Run everything at full size, with long simulations and fuzzing
 	@$(PYTEST) -p tests.kafka
 
 # Otherwise every process of the tests would compile them at the same time.
@@ -74,70 +83,70 @@ bench: .venv/.ready .venv-peers/.ready ## Time whole commands beside other engin
 	@$(PY) -m benchmarks.speed
 
 .PHONY: ports
-ports: .venv/.ready .venv-ports/.ready ## Compare the library's strategies with their originals, fill by fill
+ports: .venv/.ready .venv-ports/.ready #: Compare the library's strategies with their originals, fill by fill
 	@$(PY) -m benchmarks.ports && $(PY) -m benchmarks.scenarios
 
 .PHONY: sdks
-sdks: .venv/.ready .venv-sdks/.ready ## Let the venues' own Python SDKs trade at the test venue
+sdks: .venv/.ready .venv-sdks/.ready #: Let the venues' own Python SDKs trade at the test venue
 	@$(PY) -m pytest -q tests/testkit/test_sdks.py
 
 .PHONY: simulate
 SEEDS ?= 10000
 FIRST ?= 0
-simulate: .venv/.ready ## Simulate the whole live system with faults, for SEEDS seeds from FIRST on
+simulate: .venv/.ready #: Simulate the whole live system with faults, for SEEDS seeds from FIRST on
 	@$(PY) -m benchmarks.simulation --seeds $(SEEDS) --first $(FIRST)
 
 .PHONY: crosscheck
-crosscheck: .venv-crosscheck/.ready ## Check the accounting and the indicators against independent implementations
+crosscheck: .venv-crosscheck/.ready #: Check the accounting and the indicators against independent implementations
 	@QUORUM_TIER=$${QUORUM_TIER:-slow} .venv-crosscheck/bin/python -m pytest -q tests/crosscheck
 
 .PHONY: local-model
-local-model: .venv-local/.ready ## Test a real language model as a voter, also behind llama-server and Ollama (270 MB)
+local-model: .venv-local/.ready #: Test a real language model as a voter, also behind llama-server and Ollama (270 MB)
 	@.venv-local/bin/python -m pytest -q -rs tests/local
 
 .PHONY: training
-training: .venv-train/.ready ## Build .venv-train (5 GB, with PyTorch), and test training on a tiny model
+training: .venv-train/.ready #: Build .venv-train (5 GB, with PyTorch), and test training on a tiny model
 	@.venv-train/bin/python -m pytest -q -rs tests/training
 
 .PHONY: versions
-versions: .venv/.ready ## Check that every installed Python version writes the same logs
+versions: .venv/.ready #: Check that every installed Python version writes the same logs
 	@sh requirements/versions.sh
 
 .PHONY: kafka
-kafka: .venv/.ready ## Run a Kafka broker on 127.0.0.1:9092 until Ctrl-C (needs a JDK and Maven, no Docker)
+kafka: .venv/.ready #: Run a Kafka broker on 127.0.0.1:9092 until Ctrl-C (needs a JDK and Maven, no Docker)
 	@$(PY) deploy/kafka/broker.py
 
 .PHONY: kafka-jars
-kafka-jars: ## Fetch the jars listed in deploy/kafka/pom.xml and record their checksums
+kafka-jars: #: Fetch the jars listed in deploy/kafka/pom.xml and record their checksums
 	@rm -rf .kafka/lib && mvn -B -q -f deploy/kafka/pom.xml dependency:copy-dependencies -DincludeScope=runtime \
 	    -DoutputDirectory=$(CURDIR)/.kafka/lib
 	@cd .kafka/lib && sha256sum *.jar >../../deploy/kafka/jars.sha256
 
 .PHONY: lock
-lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
+lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym --group dev \
 	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --extra boost --extra stocks --group crosscheck --constraints requirements/dev.lock \
-	    --output-file requirements/crosscheck.lock
+	    --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
 	@$(COMPILE) pyproject.toml --extra feeds --group build --constraints requirements/dev.lock \
 	    --output-file requirements/paper.lock
 	@$(COMPILE) pyproject.toml --extra local --extra documents --extra models --group local-model \
 	    --constraints requirements/dev.lock \
-	    --output-file requirements/local.lock
+	    --output-file tests/local/requirements.lock
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
-	    --output-file requirements/train.lock
-	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
-	@$(COMPILE) --group sdks --output-file requirements/sdks.lock
-	@$(COMPILE) --group depth --output-file requirements/depth.lock
-	@$(COMPILE) --group docs --output-file requirements/docs.lock
-	@$(COMPILE) --group infra --output-file requirements/infra.lock
-	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file requirements/ports.lock
-	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file requirements/peers.lock
+	    --output-file tests/training/requirements.lock
+	@$(COMPILE) --group sbom --output-file deploy/sbom.lock
+	@$(COMPILE) --group sdks --output-file tests/testkit/sdks.lock
+	@$(COMPILE) --group depth --output-file benchmarks/peers/depth.lock
+	@$(COMPILE) --group docs --output-file deploy/docs.lock
+	@$(COMPILE) --group infra --output-file tests/infra/requirements.lock
+	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file benchmarks/peers/ports.lock
+	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
 EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
@@ -147,24 +156,24 @@ COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-heade
     --fork-strategy fewest --python-version 3.11 --generate-hashes --no-emit-index-url
 
 .PHONY: dist
-dist: .venv-sbom/.ready ## Build the last commit's wheel, locks, SBOM and checksums in dist/
+dist: .venv-sbom/.ready #: Build the last commit's wheel, locks, SBOM and checksums in dist/
 	@$(RELEASE)
 
 .PHONY: release
-release: .venv-sbom/.ready ## Check that the last commit is a release, build it, and sign its tag
+release: .venv-sbom/.ready #: Check that the last commit is a release, build it, and sign its tag
 	@$(RELEASE) --tag
 
 RELEASE = PATH="$(CURDIR)/.venv-sbom/bin:$$PATH" python deploy/release.py
 
 .PHONY: image
-image: ## Build the last commit's container image reproducibly (needs Buildah)
+image: #: Build the last commit's container image reproducibly (needs Buildah)
 	@source=$$(mktemp -d) && trap 'rm -rf "$$source"' EXIT && umask 022 && time=$$(git log -1 --format=%ct) && \
 	    git archive HEAD | tar --extract --no-same-permissions --directory "$$source" && \
 	    buildah build --timestamp "$$time" --build-arg SOURCE_DATE_EPOCH="$$time" --identity-label=false \
 	        --tag "quorum:$$(sed -n 's/^version = "\(.*\)"/\1/p' "$$source/pyproject.toml")" "$$source"
 
 .PHONY: infra
-infra: .venv/.ready .venv-infra/.ready .venv-tools/.ready ## Check the Terraform module and the Helm chart (needs micromamba)
+infra: .venv/.ready .venv-infra/.ready .venv-tools/.ready #: Check the Terraform module and the Helm chart (needs micromamba)
 	@PATH="$(CURDIR)/.venv-tools/bin:$(CURDIR)/.venv-infra/bin:$$PATH" QUORUM_INFRA=1 CHECKPOINT_DISABLE=1 \
 	    TF_CLI_ARGS_init=-plugin-dir=$(CURDIR)/.venv-tools/plugins $(PY) -m pytest -q tests/infra
 
@@ -189,24 +198,27 @@ clean: ## Remove what the other targets have built
 .venv/.paper: requirements/paper.lock requirements/setup.sh pyproject.toml .venv/bin/python
 	@sh requirements/setup.sh .venv requirements/paper.lock && touch $@
 
-.venv-crosscheck/.ready: requirements/crosscheck.lock requirements/setup.sh pyproject.toml .venv-crosscheck/bin/python
-	@sh requirements/setup.sh .venv-crosscheck requirements/crosscheck.lock && touch $@
+# Other environments keep their locks beside what they serve. Only the first group gets Quorum itself.
+WITH_QUORUM = $(patsubst %,.venv-%/.ready,crosscheck local sbom train)
+TOOLS_ONLY = $(patsubst %,.venv-%/.ready,depth docs infra peers ports sdks)
+.venv-crosscheck/.ready: tests/crosscheck/requirements.lock
+.venv-depth/.ready: benchmarks/peers/depth.lock
+.venv-docs/.ready: deploy/docs.lock
+.venv-infra/.ready: tests/infra/requirements.lock
+.venv-local/.ready: tests/local/requirements.lock
+.venv-peers/.ready: benchmarks/peers/speed.lock
+.venv-ports/.ready: benchmarks/peers/ports.lock
+.venv-sbom/.ready: deploy/sbom.lock
+.venv-sdks/.ready: tests/testkit/sdks.lock
+.venv-train/.ready: tests/training/requirements.lock
 
-.venv-local/.ready: requirements/local.lock requirements/setup.sh pyproject.toml .venv-local/bin/python
-	@sh requirements/setup.sh .venv-local requirements/local.lock && touch $@
+$(WITH_QUORUM): %/.ready: requirements/setup.sh pyproject.toml %/bin/python
+	@sh requirements/setup.sh $* $(filter %.lock,$^) && touch $@
 
-.venv-train/.ready: requirements/train.lock requirements/setup.sh pyproject.toml .venv-train/bin/python
-	@sh requirements/setup.sh .venv-train requirements/train.lock && touch $@
-
-.venv-sbom/.ready: requirements/sbom.lock requirements/setup.sh .venv-sbom/bin/python
-	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
-
-.venv-depth/.ready .venv-docs/.ready .venv-infra/.ready .venv-peers/.ready .venv-ports/.ready .venv-sdks/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
-	@sh requirements/setup.sh .venv-$* $< tools && touch $@
-
-.venv-depth/bin/python .venv-docs/bin/python .venv-infra/bin/python .venv-ports/bin/python .venv-sdks/bin/python: ;
+$(TOOLS_ONLY): %/.ready: requirements/setup.sh %/bin/python
+	@sh requirements/setup.sh $* $(filter %.lock,$^) tools && touch $@
 
 .venv-tools/.ready: deploy/tools.txt
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.venv-tools --channel conda-forge --file $< >/dev/null && touch $@
 
-.venv/bin/python .venv-crosscheck/bin/python .venv-local/bin/python .venv-train/bin/python .venv-sbom/bin/python .venv-peers/bin/python: ;
+.venv/bin/python $(patsubst %/.ready,%/bin/python,$(WITH_QUORUM) $(TOOLS_ONLY)): ;

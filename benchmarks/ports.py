@@ -104,7 +104,7 @@ def original(module: str, function: str) -> Path:
     """Return the folder with the bars and fills of an original. It runs again if its program or engine has changed."""
     if not PYTHON.exists() or not REAL_DATA.is_dir():
         sys.exit(f"this needs real data in {REAL_DATA}, and the other engines; set QUORUM_DATA and run make ports")
-    files = PEERS / "ports_common.py", PEERS / f"ports_{module}.py", ROOT / "requirements/ports.lock"
+    files = PEERS / "ports_common.py", PEERS / f"ports_{module}.py", PEERS / "ports.lock"
     digest = hashlib.sha256(b"".join(map(Path.read_bytes, files)) + bytes(REAL_DATA)).hexdigest()
     folder = CACHE / f"{function}-{digest[:12]}"
     if not (folder / "fills.json").exists():

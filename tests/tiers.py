@@ -1,7 +1,8 @@
-"""The three tiers of tests, as a pytest plugin. QUORUM_TIER selects one; without it, every test that is named runs.
+"""The four tiers of tests, as a pytest plugin. QUORUM_TIER selects one; without it, every test that is named runs.
 
-- `quick` is `make test`: every test without a mark.
-- `slow` is what `.ci/run` adds: tests marked `slow`, because they need a server, another process or many seconds.
+- `quick` is `make test`: the tests without a mark in the files that `quick.txt` chooses.
+- `standard` has all other tests without a mark. `.ci/run` adds this tier and the next.
+- `slow` has the tests marked `slow`, because they need a server, another process or many seconds.
 - `nightly` is `make nightly`: all of these at full size, and the tests marked `nightly`.
 """
 
@@ -19,7 +20,10 @@ T = TypeVar("T")
 TIER = os.environ.get("QUORUM_TIER", "")
 TESTS = Path(__file__).parent
 SLOW_FOLDERS = {TESTS / name for name in ("benchmarks", "browser", "crosscheck", "fuzz", "integration")}
-"""All their tests are slow, so the quick tier does not even import them."""
+"""All their tests are slow, so the tiers before that do not even import them."""
+WITHOUT_SERVERS = ("quick", "standard")
+QUICK_PATTERNS = [line for line in (TESTS / "quick.txt").read_text("utf-8").splitlines() if line and line[0] != "#"]
+QUICK_FILES = {path for pattern in QUICK_PATTERNS for path in TESTS.glob(pattern)}
 
 
 def sized(usual: T, *, nightly: T) -> T:
@@ -35,23 +39,30 @@ def sampled(cases: Iterable[Any], every: int) -> list[Any]:
 def tier_of(item: pytest.Item) -> str:
     if item.get_closest_marker("nightly"):
         return "nightly"
-    return "slow" if item.get_closest_marker("slow") or SLOW_FOLDERS.intersection(item.path.parents) else "quick"
+    if item.get_closest_marker("slow") or SLOW_FOLDERS.intersection(item.path.parents):
+        return "slow"
+    return "quick" if item.path in QUICK_FILES else "standard"
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    if TIER not in ("", "quick", "slow", "nightly"):
-        raise pytest.UsageError(f"QUORUM_TIER={TIER}: choose quick, slow or nightly")
-    config.addinivalue_line("markers", "slow: runs in .ci/run, but not in `make test`")
+    if TIER not in ("", "quick", "standard", "slow", "nightly"):
+        raise pytest.UsageError(f"QUORUM_TIER={TIER}: choose quick, standard, slow or nightly")
+    for pattern in QUICK_PATTERNS:
+        if not any(TESTS.glob(pattern)):
+            raise pytest.UsageError(f"tests/quick.txt: {pattern} matches no file; correct or remove that line")
+    config.addinivalue_line("markers", "slow: needs a server, another process or many seconds")
     config.addinivalue_line("markers", "nightly: runs only in `make nightly`")
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:
-    return True if TIER == "quick" and collection_path in SLOW_FOLDERS else None
+    if TIER == "quick" and collection_path.match("test_*.py") and collection_path not in QUICK_FILES:
+        return True
+    return True if TIER in WITHOUT_SERVERS and collection_path in SLOW_FOLDERS else None
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Keep the tier's tests. Start with the longest, and mix files that wait for Kafka with files that compute."""
-    if TIER in ("quick", "slow"):
+    if TIER in ("quick", "standard", "slow"):
         items[:] = [item for item in items if tier_of(item) == TIER]
     files = list(dict.fromkeys(item.path for item in items))
     waiting = [path for path in files if path.parent.name == "integration"]

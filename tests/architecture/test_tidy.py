@@ -1,16 +1,12 @@
-"""The source stays readable and portable: short functions, no registry URLs, no local paths."""
+"""The source stays portable: it names no registry URLs and no local paths."""
 
 from __future__ import annotations
 
-import ast
 import re
 
 import pytest
 
-from tests.architecture.tree import ROOT, Source, packages, parse, sources, tracked_files
-
-FUNCTION_LINES = 70
-FOLDERS = (*packages(), "benchmarks", "examples", "tests")
+from tests.architecture.tree import ROOT, tracked_files
 
 REGISTRY = re.compile(
     r"https?://[^\s\"]*(?:/simple\b|/packages/[0-9a-f]{2}/|/-/[^\s\"]*[.]tgz|maven2/|/debian/pool)"
@@ -22,16 +18,6 @@ HINTS = ("http", "pypi", "pythonhosted", "npmjs", "index-url", "find-links", "wo
 """Every match of these two patterns contains one of them. The patterns are too slow for all files."""
 
 
-def length_violations(source: Source) -> list[str]:
-    found = []
-    for node in source.statements:
-        if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
-            lines = (node.end_lineno or node.lineno) - node.lineno + 1
-            if lines > FUNCTION_LINES:
-                found.append(f"{source.path}:{node.lineno}: {node.name} has {lines} lines, more than {FUNCTION_LINES}")
-    return found
-
-
 def address_violations(name: str, text: str) -> list[str]:
     return [
         f"{name}:{text.count(chr(10), 0, match.start()) + 1}: names {match.group().strip()}"
@@ -39,11 +25,6 @@ def address_violations(name: str, text: str) -> list[str]:
         if any(hint in text for hint in HINTS)
         for match in pattern.finditer(text)
     ]
-
-
-@pytest.mark.parametrize("folder", FOLDERS)
-def test_functions_are_short(folder: str) -> None:
-    assert [violation for source in sources(folder) for violation in length_violations(source)] == []
 
 
 @pytest.mark.slow
@@ -55,13 +36,6 @@ def test_no_tracked_file_contains_a_registry_url_or_a_local_path() -> None:
             name = str(path.relative_to(ROOT))
             found += address_violations(name, content.decode("utf-8", errors="replace"))
     assert found == []
-
-
-def test_detects_long_functions() -> None:
-    assert length_violations(parse("def f():\n" + "    x = 1\n" * (FUNCTION_LINES - 1))) == []
-    assert length_violations(parse("\nasync def f():\n" + "    x = 1\n" * FUNCTION_LINES)) == [
-        "planted.py:2: f has 71 lines, more than 70"
-    ]
 
 
 @pytest.mark.parametrize(

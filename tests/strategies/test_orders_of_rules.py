@@ -29,6 +29,7 @@ from tests.agents.scene import all_of, only
 from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
 from tests.strategies.rules import rule_book, rule_file
+from tests.tiers import sampled
 
 FREE = {"slippage_bps": 0, "taker_bps": 0, "maker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": 0}
 GRID = """
@@ -337,7 +338,7 @@ def by_hand(closes: list[int], answers: list[dict[str, float] | None]) -> str:
     return " ".join(found)
 
 
-@pytest.mark.parametrize("seed", range(60))
+@pytest.mark.parametrize("seed", sampled(range(60), 3))
 def test_random_answers_fill_as_they_would_by_hand(seed: int) -> None:
     closes, answers = random_rule(seed)
     wants = [
@@ -359,7 +360,7 @@ def random_ladders(random: Random, closes: list[int]) -> Iterator[list[dict[str,
         yield wants if random.random() < 0.7 else []
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", sampled(range(25), 3))
 def test_no_position_outlasts_the_stop_that_its_rule_has_returned(seed: int) -> None:
     """A stop is certain if its Want needs no price, or is the only entry. Any other Want may have widened it."""
     random, closes = Random(seed), [close - n for n, close in enumerate(random_rule(seed)[0])]

@@ -58,7 +58,7 @@ class Orders(Agent[OrdersState]):
             adds=bool(terms.adds_to),
         )
         if terms.limit_price or terms.trigger_price:
-            order.post_only = not terms.trigger_price and self.book.execution.style in ("post_only", "chase")
+            order.post_only = not terms.trigger_price and self.book.execution.style == "post_only"
             order.price = None if part_of else terms.trigger_price or terms.limit_price
             order.has_trigger = terms.trigger_price is not None
         for other in self.state.in_flight(order.index) if order.adds else ():

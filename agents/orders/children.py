@@ -31,12 +31,6 @@ class Child(NamedTuple):
     limit: Decimal | None
 
 
-class Cancel(NamedTuple):
-    """Cancel the working child, and decide again once the venue has ended it."""
-
-    reason: str
-
-
 class End(NamedTuple):
     """Send nothing more."""
 
@@ -44,25 +38,21 @@ class End(NamedTuple):
 
 
 def next_move(
-    schedule: Schedule, settings: ExecutionSettings, instrument: Instrument, price: Decimal, *, is_working: bool
-) -> Child | Cancel | End | None:
-    """Return what to do at the market's last price, or None to wait. `is_working` refers to the last child."""
-    side = SIGN[schedule.terms.side]
-    passive = moved_by_bps(price, -side * settings.offset_bps)
-    limit = level_on_tick(passive, instrument.tick_size, -side) if settings.rests else None
-    if is_working:
-        is_behind = limit and schedule.limit and _is_worse(limit, schedule.limit, side)
-        return Cancel("the price has moved away") if is_behind and settings.style == "chase" else None
+    schedule: Schedule, settings: ExecutionSettings, instrument: Instrument, price: Decimal
+) -> Child | End | None:
+    """Return what a schedule without a working child does at the market's last price, or None to wait."""
     if schedule.has_crossed:
         return End("the rest did not fill at the market")
     if schedule.sent_in == schedule.step:
         return None
+    side = SIGN[schedule.terms.side]
+    limit = level_on_tick(moved_by_bps(price, -side * settings.offset_bps), instrument.tick_size, -side)
     is_late = schedule.step >= settings.steps
     is_far = limit and _is_worse(limit, moved_by_bps(schedule.terms.price, side * settings.max_chase_bps), side)
     if not is_late and not is_far:
-        return _child(schedule, instrument, price, limit, 1 if settings.rests else settings.steps - schedule.step)
-    if settings.then == "cross" or schedule.is_held_back:
-        return _child(schedule, instrument, price, None, 1)
+        return _child(schedule, instrument, price, limit)
+    if settings.then == "cross":
+        return _child(schedule, instrument, price, None)
     return End("its time is up" if is_late else "the price has moved beyond max_chase_bps")
 
 
@@ -70,10 +60,8 @@ def _is_worse(price: Decimal, other: Decimal, side: int) -> bool:
     return price > other if side > 0 else price < other
 
 
-def _child(
-    schedule: Schedule, instrument: Instrument, market: Decimal, limit: Decimal | None, parts: int
-) -> Child | End:
-    """Return the first of `parts` equal parts of the rest. No part, sent or left over, is too small for the venue."""
+def _child(schedule: Schedule, instrument: Instrument, market: Decimal, limit: Decimal | None) -> Child | End:
+    """Return an order for as much of the rest as the approval allows, or the reason why none can be sent."""
     terms, lot, price = schedule.terms, instrument.lot_size, limit or market
     if market <= ZERO:
         return End("price below one tick")
@@ -90,5 +78,4 @@ def _child(
     least = level_on_tick(divide(instrument.min_notional, multiply(lowest, instrument.multiplier)), lot, 1) or lot
     if rest < least:
         return End("max_notional is reached" if rest < schedule.left else "the rest is below min_notional")
-    part = max(floor_to_step(divide(rest, parts), lot), least)
-    return Child(plain(rest if subtract(rest, part) < least else part), limit)
+    return Child(plain(rest), limit)

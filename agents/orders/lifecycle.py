@@ -272,8 +272,8 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
     """Update an order that was rejected, canceled or expired.
 
     If it was an entry, cancel the stop and target that have nothing to close. If it was an exit, a stop or a
-    target, and its position is still open, request it again. A schedule goes on after its child has expired, was
-    canceled on request, or was rejected as a post-only order.
+    target, and its position is still open, request it again. A schedule goes on after its child has expired, or
+    was rejected as a post-only order.
     """
     order = _transition(orders, event, orders.state.known(event.order))
     if order is None:
@@ -284,7 +284,7 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
         return [] if order.price else _replace_ended(orders, event, order)
     answers = _cancel_idle(orders, event, index, held)
     if schedule := orders.state.schedules.get(order.approval):
-        if type(event) is OrderExpired or (order.post_only if type(event) is OrderRejected else order.canceling):
+        if type(event) is OrderExpired or (type(event) is OrderRejected and order.post_only):
             orders.wake(schedule)
         else:
             answers += orders.cancel_entries(event, f"the venue {order.status} an order", index, order.side)

@@ -14,7 +14,7 @@ from quorum.agents.common.bars import BAR_POLL_NS, LATE_BAR_S
 from quorum.agents.common.money import exact
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.orders.agent import Orders
-from quorum.agents.orders.children import Cancel, Child, End, next_move
+from quorum.agents.orders.children import Child, End, next_move
 from quorum.agents.orders.stops import NOT_WANTED
 from quorum.agents.state.orders import Schedule
 from quorum.schemas.base import NS_PER_S, Event
@@ -22,7 +22,6 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled
-from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import LATEST_NS
 
 
@@ -79,15 +78,6 @@ def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[
     return orders.cancel_entries(cause, reason, schedule.index, schedule.terms.side)
 
 
-def _give_up(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[Event]:
-    """End a schedule. Alert if market orders at a real venue have filled less than half of it."""
-    terms, answers = schedule.terms, _end(orders, cause, schedule, reason)
-    if orders.book.accounts and not orders.book.execution.rests and schedule.filled < schedule.left:
-        text = f"the entry in {terms.instrument} ended at {schedule.filled:f} of {terms.quantity:f}: {reason}"
-        answers.append(orders.emit(AlertRaised, cause, terms.instrument, severity="warning", text=text))
-    return answers
-
-
 def advance(orders: Orders, entry: Event) -> list[Event]:
     """Make the moves that a journal entry calls for, unless something that followed from it has ended the schedule."""
     due = [each for each in orders.state.schedules.values() if each.is_due or _is_unwanted(orders, each)]
@@ -110,7 +100,7 @@ def _why_over(orders: Orders, schedule: Schedule, now: int) -> str:
 
 def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
     schedule.is_due = False
-    k, child = schedule.index, orders.state.working.get(schedule.child)
+    k = schedule.index
     if reason := _why_over(orders, schedule, cause.observed_at):
         return _end(orders, cause, schedule, reason)
     is_stale = orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S
@@ -118,20 +108,20 @@ def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
     if schedule.waits_until or (is_stale and precedes_bar):
         return []
     if is_stale:
-        return _give_up(orders, cause, schedule, "stale price")
+        return _end(orders, cause, schedule, "stale price")
+    if schedule.child in orders.state.working:
+        return []
     instrument, price = orders.book.instruments[k].at(cause.observed_at), exact(orders.view.price(k))
-    move = next_move(schedule, orders.book.execution, instrument, price, is_working=child is not None)
+    move = next_move(schedule, orders.book.execution, instrument, price)
     if isinstance(move, Child):
         return _send(orders, cause, schedule, move)
-    if isinstance(move, Cancel) and child and not child.canceling:
-        return [orders.cancel(cause, schedule.child, child, move.reason)]
-    return _give_up(orders, cause, schedule, move.reason) if isinstance(move, End) else []
+    return _end(orders, cause, schedule, move.reason) if isinstance(move, End) else []
 
 
 def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child) -> list[Event]:
     """Request a child. A limit expires with the last step, so it does not outlast a desk that has crashed."""
     if child.limit is None and _awaits_vote(orders, schedule, cause.observed_at):
-        schedule.waits_until, schedule.is_held_back = cause.observed_at + BAR_POLL_NS, True
+        schedule.waits_until = cause.observed_at + BAR_POLL_NS
         orders.time_schedules()
         return []
     settings, limits = orders.book.execution, orders.view.risk.limits
@@ -146,9 +136,8 @@ def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child) -> lis
         expires_at=before_close(expires_at, schedule.terms.closes_at),
     )
     requests = orders.enter(cause, terms, part_of=schedule.terms.quantity)
-    schedule.child, schedule.limit, schedule.sent_in = requests[-1].id, child.limit, schedule.step
-    schedule.has_crossed = child.limit is None and (settings.rests or schedule.step >= settings.steps)
-    schedule.is_held_back = False
+    schedule.child, schedule.sent_in = requests[-1].id, schedule.step
+    schedule.has_crossed = child.limit is None
     return requests
 
 

@@ -29,11 +29,8 @@ class Schedule(msgspec.Struct, kw_only=True):
     """Number of whole intervals between the approval and the last clock tick."""
     waits_until: int = 0
     """While the next step waits for its bar or a vote: when to look again. Otherwise 0."""
-    is_held_back: bool = False
-    """Whether the next child has waited for a vote. It is sent even if the last step has ended meanwhile."""
     child: str = ""
-    """Id of the last child. `limit` is its price, and `sent_in` its step."""
-    limit: Decimal | None = None
+    """Id of the last child. `sent_in` is its step."""
     sent_in: int = -1
     has_crossed: bool = False
     """Whether the rest has been sent at the market."""

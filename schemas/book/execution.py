@@ -6,23 +6,22 @@ from typing import Annotated, Literal
 
 from quorum.schemas.book.settings import Costs, Seconds, Section, within
 
-Style = Literal["market", "limit", "post_only", "chase", "twap"]
+Style = Literal["market", "limit", "post_only"]
 
 
 class ExecutionSettings(Section, frozen=True, kw_only=True):
     """How an approved entry is sent. Exits, stops and targets always trade at the market."""
 
     style: Style = "market"
-    """Kind of order that enters a position. `chase` is a limit that follows the market; `twap` splits the entry into
-    equal market orders."""
+    """Kind of order that enters a position. `post_only` is a limit order that never takes liquidity."""
     steps: Annotated[int, within(1, 50)] = 5
-    """Number of intervals that an entry may take. A TWAP sends one slice in each."""
+    """Number of intervals that a limit entry may take. A rejected post-only order is priced again in the next."""
     interval_s: Seconds | None = None
     """Length of each of the `steps`, in seconds; null is one bar."""
     offset_bps: Costs = 1.0
     """Distance of a limit from the last price, in basis points: below it to buy, above it to sell."""
     max_chase_bps: Costs = 20.0
-    """How far a limit may follow the market from the approved price, in basis points."""
+    """How much worse than the approved price a limit may be when it is priced again, in basis points."""
     then: Literal["give_up", "cross"] = "give_up"
     """What happens to the unfilled part of an entry once time or distance is used up. `cross` sends it as a market
     order."""
@@ -32,4 +31,4 @@ class ExecutionSettings(Section, frozen=True, kw_only=True):
     @property
     def rests(self) -> bool:
         """Return whether entries wait in the venue's order book."""
-        return self.style not in ("market", "twap")
+        return self.style != "market"

@@ -111,8 +111,6 @@ def _of_execution(book: Book) -> Iterator[str]:
             "Limit entries were last in the queue: without depth, they filled only when the price went through them."
             " On bars, an order fills only if it rests through a bar's close, and the spread is unknown."
         )
-    if book.execution.style == "twap":
-        yield "Without depth, orders do not move the market, so a run shows the delay of a TWAP, but not what it saves."
     if any(each.roll_to for each in book.instruments):
         yield (
             "A roll enters the next contract once its exit has filled. On bars, it is out of the market for one bar,"

@@ -34,7 +34,7 @@ _NAMES_BY_ADVICE = {
     # Data
     "use `quorum import`": "ingest, load, convert-data, data import",
     "use `quorum data download`": "backfill, download, download-data, fetch, data backfill",
-    "use `quorum data check ARCHIVE --html FILE`": "data show, data list, list-data",
+    "use `quorum data check ARCHIVE`": "data show, data list, list-data",
     "use `quorum data sql`": "sql, query",
     "use `quorum data schema EVENT`": "schema, schema show, data schema show",
     "use `quorum data schema --validate FILE`": "schema check, data schema check",

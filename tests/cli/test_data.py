@@ -1,4 +1,4 @@
-"""`quorum data check`: its map, its findings and its exit codes."""
+"""`quorum data check`: its findings and its exit codes."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from quorum.archive.layout import write
-from quorum.schemas.base import NS_PER_MIN
+from quorum.cli.data.check import series_name
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN
 from tests.cli.commands import EXAMPLES, quorum, refusal
-from tests.replay.archives import BTC, DAY, archive, bar, table, tweet
+from tests.replay.archives import BTC, DAY, archive, bar, table
 
 HOSTILE = "<script>alert(1)</script>[red]@x"
 
@@ -61,54 +62,23 @@ def test_data_check_prints_json(tmp_path: Path) -> None:
 def test_markup_in_instrument_names_is_printed_literally(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "160")
     holed(tmp_path, HOSTILE)
-    assert quorum("data", "check", tmp_path).out.count(HOSTILE) == 2, "in the map and in the findings"
-    assert quorum("data", "check", tmp_path, "--html", tmp_path / "page.html").code == 0
-    page = (tmp_path / "page.html").read_text()
-    assert "<script>alert(1)" not in page
-    assert "&lt;script&gt;alert(1)&lt;/script&gt;[red]@x bars 1m" in page
-
-
-def test_the_map_has_one_line_per_series_with_its_gaps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("COLUMNS", "100")
-    archive(holed(tmp_path), tweets=[tweet("a"), tweet("b")])
-    tweets, bars, axis, legend = quorum("data", "check", tmp_path).out.splitlines()[:4]
-    assert bars == f"{BTC} bars 1m ████▓▓▓▓{'████' * 8} 599"
-    assert tweets.split()[:2] == ["BTC", "tweets"]
-    assert set(tweets.split()[2]) == {"█", "·"}
-    assert axis.split()[:2] == ["07-14", "00h"]
-    assert legend.startswith("a cell is 1 hour, UTC:")
-
-
-@pytest.mark.parametrize(("width", "days"), [("60", "a cell is"), ("300", "a cell is")])
-def test_the_map_fits_the_terminal_width(
-    width: str, days: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("COLUMNS", width)
-    archive(tmp_path, bars=[bar(day=day) for day in range(400)])
-    out = quorum("data", "check", tmp_path).out
-    assert max(map(len, out.splitlines()[:2])) <= int(width)
-    assert days in out
-
-
-def test_the_html_page_works_offline_and_names_every_series(tmp_path: Path) -> None:
-    page = tmp_path / "page.html"
-    result = quorum("data", "check", EXAMPLES / "archive", "--html", page)
-    assert result.err == f"{page}: 6 series\n"
-    text = page.read_text()
-    assert "default-src &#39;none&#39;" in text
-    assert all(f"{key}/USD@synthetic bars 1m" in text for key in ("BTC", "ETH"))
-    assert "100.00 %" in text
+    assert f"{HOSTILE} bars 1m" in quorum("data", "check", tmp_path).out
 
 
 def test_rejects_a_bad_path_in_one_sentence(tmp_path: Path) -> None:
     assert "contains no archive" in refusal("data", "check", tmp_path)
     assert "contains no archive" in refusal("data", "check", tmp_path / "none")
-    assert "cannot be written" in refusal(
-        "data", "check", EXAMPLES / "archive", "--html", tmp_path / "no" / "page.html"
-    )
 
 
 def test_an_unreadable_file_does_not_hide_the_findings(tmp_path: Path) -> None:
     next(holed(tmp_path).rglob("*.parquet")).write_bytes(b"torn")
     result = quorum("data", "check", tmp_path)
     assert (result.code, "faulty files 1" in result.out) == (0, True), result
+
+
+@pytest.mark.parametrize(
+    ("interval_ns", "name"),
+    [(NS_PER_MIN, "BTC bars 1m"), (15 * NS_PER_MIN, "BTC bars 15m"), (4 * NS_PER_HOUR, "BTC bars 4h"), (0, "BTC bars")],
+)
+def test_the_name_of_a_series_includes_its_bar_interval(interval_ns: int, name: str) -> None:
+    assert series_name("BTC", "bars", interval_ns) == name

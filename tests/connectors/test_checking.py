@@ -210,3 +210,9 @@ def test_finds_the_clock_skew_of_recordings_from_2024(kind: str, shared_data: Da
     (series,) = checked(tmp_path).series
     assert series.early == series.rows == raw.num_rows
     assert 1_200 <= series.clock_skew_ms <= 1_400
+
+
+def test_a_file_that_is_read_by_ranges_has_the_same_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    whole = checked(archive(tmp_path, bars=clean_bars()))
+    monkeypatch.setattr("quorum.archive.listing.WHOLE_BYTES", 0)
+    assert checked(tmp_path) == whole

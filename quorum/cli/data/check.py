@@ -1,23 +1,17 @@
-"""`quorum data check`: finds the faults of an archive, and maps the time that it covers."""
+"""`quorum data check`: finds the gaps and other faults of an archive."""
 
 from __future__ import annotations
 
-import sys
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
-from quorum.schemas.errors import ArchiveError, FileAccess
 
 if TYPE_CHECKING:
-    from rich.text import Text
-
     from quorum.archive.importers.report import Gaps, Outliers
-    from quorum.archive.inspection.coverage import Cells, Covered
     from quorum.archive.inspection.data_faults import Found, Overlap, SeriesFound
 
 MAX_SERIES = 20
@@ -26,47 +20,31 @@ OUTLIERS = (
     "Outliers are moves from row to row beyond ten robust standard deviations, each 1.4826 times the median absolute"
     " nonzero move (Rousseeuw and Croux, 1993); they are not necessarily errors."
 )
-LEVELS = (
-    (0.0, "·", "bright_black"),
-    (0.5, "░", "red"),
-    (0.9, "▒", "yellow"),
-    (0.999, "▓", "green"),
-    (1.0, "█", "green"),
-)
-"""Maximum share of a cell, its character and its color; the characters are legible without color."""
-TICK_COLUMNS = 12
-"""Minimum distance between time labels below the map, in columns."""
-
-WIDEST = 4
-"""Maximum width of a cell, in columns."""
 
 
 def check(
     archive: Annotated[str, typer.Argument(help="A folder, or s3://BUCKET/PREFIX; an archive or a lake.")],
     strict: Annotated[bool, typer.Option("--strict", help="Exit 1 if there are faults.")] = False,
-    as_json: Annotated[bool, typer.Option("--json", help="Print all findings as JSON, without the map.")] = False,
-    html: Annotated[Path | None, typer.Option(metavar="FILE", help="Write the map as an interactive page.")] = None,
+    as_json: Annotated[bool, typer.Option("--json", help="Print all series and findings as JSON.")] = False,
 ) -> None:
-    """Map the time that an archive covers, and find its faults.
-
-    In the map, each series is a line, and each cell an hour, a day or more. Cells of bars show the share of expected
-    bars; cells of ticks and texts, the number of rows relative to a typical cell.
+    """Find the gaps and other faults of an archive.
 
     Faults are gaps, duplicates, spikes, clock skew, conflicting sources, and empty or unordered files. Outliers and
     overlapping sources that agree are reported, but are no faults. Changes nothing.
 
     \b
     Examples:
-      quorum data check archive --html coverage.html
+      quorum data check archive
       quorum data check s3://lake/archive --strict --json
     """
     from quorum.archive.inspection.data_faults import check_archive
+    from quorum.archive.listing import archive_files
+    from quorum.connectors.store.opening import open_store
+    from quorum.display.console import fetch_progress
 
-    found = _read(archive, "checking", check_archive)
-    if html is not None:
-        _write_map(archive, html)
-    elif not as_json:
-        _print_map(archive)
+    store = open_store(archive)
+    with fetch_progress("checking", sum(file.size for file in archive_files(store))) as progress:
+        found = check_archive(store, progress)
     if as_json:
         print_json(found)
     else:
@@ -75,20 +53,8 @@ def check(
         fail()
 
 
-def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: ANN401 - the result of `read`
-    from quorum.archive.listing import archive_files
-    from quorum.connectors.store.opening import open_store
-    from quorum.display.console import fetch_progress
-
-    store = open_store(archive)
-    with fetch_progress(what, sum(file.size for file in archive_files(store))) as progress:
-        return read(store, progress)
-
-
 def _print_found(found: Found) -> None:
     from rich.text import Text
-
-    from quorum.archive.inspection.coverage import series_name
 
     rows: list[tuple[str | Text, ...]] = []
     for all_of in found.together:
@@ -103,13 +69,24 @@ def _print_found(found: Found) -> None:
     if rows:
         print_table(("series", "rows", "found"), rows[:-1])
     if len(shown) < len(found.series):
-        say(f"{len(found.series) - len(shown):,} more sources without findings")
+        say(f"{len(found.series) - len(shown):,} more sources without findings; --json lists them")
     emphasize(*(f"{each.file}: {each.fault}" for each in found.files), style="yellow")
     say(*map(_agreement, found.overlaps))
     say(*mixed_lengths((each.key, each.interval_ns) for each in found.series if each.interval_ns))
     emphasize(OUTLIERS, style="dim")
     listed = ", ".join(_problems(found))
     say(f"Found: {listed}. A replay uses the archive as it is." if found.wrong else "No faults found.")
+
+
+def series_name(key: str, kind: str, interval_ns: int) -> str:
+    """Return the display name of a series: `BTC/USDT@binance bars 1m`."""
+    from quorum.connectors.external_data import printable
+    from quorum.schemas.base import NS_PER_S
+
+    seconds = interval_ns // NS_PER_S
+    units = ((86_400, "d"), (3_600, "h"), (60, "m"), (1, "s"))
+    length = next((f" {seconds // each}{unit}" for each, unit in units if seconds and seconds % each == 0), "")
+    return f"{printable(key)} {kind}{length}"
 
 
 def _problems(found: Found) -> Iterator[str]:
@@ -173,69 +150,3 @@ def _agreement(each: Overlap) -> str:
     if not each.differing:
         return f"{both}, which agree"
     return f"{both}; {each.differing:,} differ, by up to {each.largest_pct:g} %; first at {each.at}"
-
-
-def _write_map(archive: str, html: Path) -> None:
-    from quorum.archive.inspection.coverage import coverage
-    from quorum.reports.pages.coverage import write_coverage_page
-
-    found = _read(archive, "mapping", coverage)
-    with FileAccess(html, "written"):
-        write_coverage_page(archive, found, html)
-    sys.stderr.write(f"{html}: {len(found):,} series\n")
-
-
-def _print_map(archive: str) -> None:
-    """Print the map, or why there is none: a faulty file must not keep the findings from being printed."""
-    from rich.text import Text
-
-    from quorum.archive.inspection.coverage import cells, coverage, rows_in, series_name, shares
-    from quorum.display.console import Console
-
-    console = Console()
-    try:
-        found: list[Covered] = _read(archive, "mapping", coverage)
-    except ArchiveError as error:
-        say(f"No map: {error}")
-        return
-    if not found:
-        return
-    labels = [series_name(each.key, each.kind, each.interval_ns) for each in found]
-    totals = [f"{int(each.rows.sum()):,}" for each in found]
-    left, right = max(map(len, labels)) + 1, max(map(len, totals)) + 1
-    room = max(10, console.width - left - right)
-    grid = cells(found, room)
-    wide = max(1, min(WIDEST, room // grid.size))
-    for each, label, total in zip(found, labels, totals, strict=True):
-        line = Text(label.ljust(left))
-        for share, rows in zip(shares(each, grid), rows_in(each, grid), strict=True):
-            sign, colour = _sign(float(share), int(rows))
-            line.append(sign * wide, colour)
-        console.print(line + Text(total.rjust(right), "dim"), no_wrap=True, crop=True)
-    console.print(Text(" " * left + _axis(grid, wide), "dim"), no_wrap=True, crop=True)
-    console.print(_legend(grid))
-
-
-def _sign(share: float, rows: int) -> tuple[str, str]:
-    if not rows:
-        return LEVELS[0][1:]
-    return next((sign, colour) for most, sign, colour in LEVELS[1:] if share <= most)
-
-
-def _axis(grid: Cells, wide: int) -> str:
-    """Return the time labels below the map."""
-    form = "%m-%d %Hh" if grid.hours < 24 and grid.hours * grid.size <= 24 * 60 else "%Y-%m-%d"  # noqa: PLR2004
-    starts, line = grid.starts().astype("datetime64[s]").tolist(), ""
-    for place in range(0, grid.size, -(-TICK_COLUMNS // wide)):
-        line = line.ljust(place * wide) + starts[place].strftime(form)
-    return line
-
-
-def _legend(grid: Cells) -> Text:
-    from rich.text import Text
-
-    legend = Text(f"a cell is {grid.length}, UTC:  ")
-    for (_, sign, colour), meaning in zip(LEVELS, ("empty", "under half", "to 90 %", "nearly", "full"), strict=True):
-        legend.append(sign * 2, colour)
-        legend.append(f" {meaning}  ", "dim")
-    return legend

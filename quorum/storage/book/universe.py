@@ -98,7 +98,7 @@ def _matches(pattern: str, archive: str, folder: Path) -> list[dict[str, Any]]:
             later |= {action.symbol} - known
             known |= {action.key, action.symbol}
     if not ids:
-        raise BookError(f"{pattern} matches no instrument in {place}; `quorum data check {place}` lists them")
+        raise BookError(f"{pattern} matches no instrument in {place}; `quorum data check {place} --json` lists them")
     return [{"id": each} for each in sorted(ids - later)]
 
 

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from quorum.archive.backfill import exchange_history as venue_module
 from quorum.archive.backfill.exchange_history import CALLS
 from quorum.archive.importers.settings import Settings
-from quorum.archive.inspection.coverage import coverage
 from quorum.archive.inspection.data_faults import check_archive
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
@@ -321,7 +320,7 @@ def test_a_backfill_resumed_in_a_bucket_equals_one_in_a_folder(s3_lake: str, mon
     fetch(bucket, bars_of_month(), MONTH)
     assert {each.key: bucket.get(each.key) for each in bucket.list("")} == listing(month)
     assert check_archive(bucket) == check_archive(FolderStore(month))
-    assert [each.rows.sum() for each in coverage(bucket)] == [11 * 1440 - 3]
+    assert sum(each.rows for each in check_archive(bucket).series) == 11 * 1440 - 3
 
 
 @pytest.mark.slow

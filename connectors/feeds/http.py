@@ -12,8 +12,7 @@ from urllib.parse import urlsplit
 import aiohttp
 from msgspec import Struct
 
-from quorum.archive.importers.raw_tables import try_decode
-from quorum.archive.importers.report import printable
+from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.texts import TextPublisher
 from quorum.connectors.retry_after import retry_delay_s

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Raw, Struct
 
-from quorum.archive.importers.raw_tables import try_decode
+from quorum.connectors.external_data import try_decode
 from quorum.connectors.feeds.http import Failure, HttpFeed
 from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import NewsApiFeed

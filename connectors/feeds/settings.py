@@ -8,14 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
-from pkgutil import resolve_name
 from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta, Struct
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
@@ -239,17 +237,6 @@ class ActionsFeed(FeedSettings, frozen=True, kw_only=True, tag="actions"):
 
 
 Kind = ActionsFeed | ExchangeFeed | IbFeed | XFeed | NewsApiFeed | RssFeed | FilesFeed | WebhookFeed
-_FEEDS = {
-    ExchangeFeed: "exchange:Exchange",
-    ActionsFeed: "actions:Actions",
-    IbFeed: "ib:InteractiveBrokers",
-    XFeed: "x:X",
-    NewsApiFeed: "newsapi:NewsApi",
-    RssFeed: "rss:Rss",
-    FilesFeed: "files:Files",
-    WebhookFeed: "webhook:Webhook",
-}
-"""Module and class of each kind. They are imported when used, because ccxt, aiohttp and pyarrow are slow to load."""
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True):
@@ -268,12 +255,6 @@ def load_feeds(path: Path) -> dict[str, Kind]:
     except (InvalidFileError, msgspec.ValidationError) as error:
         raise FeedError(f"{where}: {error}") from None
     return feeds
-
-
-def open_feed(name: str, settings: Kind) -> Feed:
-    """Return the feed `name`, not yet connected. Raises FeedError if its settings cannot be used."""
-    feed: Feed = resolve_name(f"{__package__}.{_FEEDS[type(settings)]}")(name, settings)
-    return feed
 
 
 def secrets_of(settings: Kind, environment: Mapping[str, str] = VARIABLES) -> list[str]:

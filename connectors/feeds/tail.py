@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from quorum.archive.importers.raw_tables import SEPARATORS, try_decode
+from quorum.connectors.external_data import SEPARATORS, try_decode
 
 MAX_LINE_BYTES = 1_000_000
 """Maximum length of a line, and size of one read."""

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.archive.importers.report import utc
+from quorum.connectors.external_data import utc
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.text_cleaning import LIMITS, keyed_id, tidied
 from quorum.schemas.base import NS_PER_S

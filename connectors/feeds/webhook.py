@@ -14,9 +14,8 @@ from collections.abc import Sequence
 import msgspec
 from aiohttp import web
 
-from quorum.archive.importers.raw_tables import try_decode
-from quorum.archive.importers.report import printable
 from quorum.connectors.bounded_http_server import REQUEST_S, body_of, serving
+from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink, Stream
 from quorum.connectors.feeds.settings import WebhookFeed
 from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, plain_text, text_event

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Sequence
 
 import aiohttp
 
-from quorum.archive.importers.raw_tables import try_decode
+from quorum.connectors.external_data import try_decode
 from quorum.connectors.feeds import x_responses as wire
 from quorum.connectors.feeds.http import REFUSED_S, Failure, HttpFeed
 from quorum.connectors.feeds.protocol import Since, Sink

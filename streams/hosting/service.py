@@ -153,7 +153,7 @@ class Service(Process):
         self.parts["sentinel"] = lambda: sentinel
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
-        from quorum.connectors.feeds.settings import open_feed
+        from quorum.streams.processing.feed_kinds import open_feed
 
         super().add_feeds(books, plan, moved_from)
         topics = [TOPIC_OF[kind] for each in plan.feeds(books).items() for kind, _ in open_feed(*each).streams]
@@ -188,8 +188,9 @@ class Service(Process):
 
 def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
     """Return the process of a feed. Raises QuorumError unless the file defines it."""
-    from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
+    from quorum.connectors.feeds.settings import load_feeds, secrets_of
     from quorum.streams.processing.feed_host import FeedHost
+    from quorum.streams.processing.feed_kinds import open_feed
 
     feeds = load_feeds(path)
     settings = feeds[one_of(sorted(feeds), name, "feed")]

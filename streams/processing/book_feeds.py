@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.from_instruments import LEVELS, implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
-from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
+from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError, LogError, SecretError, UnreachableError
@@ -31,6 +31,7 @@ from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.ops.warmup import WarmUp
 from quorum.streams.processing.feed_host import FeedAlert, FeedHost, newest_events
+from quorum.streams.processing.feed_kinds import open_feed
 from quorum.streams.shutdown import END_S
 from quorum.streams.supervision import Part, Threads, Turns, supervise
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from quorum.archive.importers.report import utc
+from quorum.connectors.external_data import utc
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates
 from tests.connectors.importers.files import bar_lines, contents, rows, text_file

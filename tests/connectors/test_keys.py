@@ -7,11 +7,12 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.connectors.feeds.settings import Kind, open_feed
+from quorum.connectors.feeds.settings import Kind
 from quorum.connectors.keys import key_for
 from quorum.connectors.models import provider_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import SecretError
+from quorum.streams.processing.feed_kinds import open_feed
 
 SECRET = "wJalrXUtnFEMI-a-secret"
 WORDS = {"BTC": ["bitcoin"]}

@@ -9,7 +9,6 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.feeds.corporate_actions import Actions
 from quorum.connectors.feeds.settings import ActionsFeed
 from quorum.display.formats import day
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -18,6 +17,8 @@ from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
+from quorum.streams.processing.corporate_action_feed import Actions
+from quorum.streams.processing.feed_kinds import open_feed
 from tests.agents.builders import BTC, make_book
 from tests.embedded.rig import Rig, running
 
@@ -41,7 +42,8 @@ def test_a_listed_split_and_dividend_count_once_and_the_stop_follows(tmp_path: P
         path.write_text(f"date,split,dividend\n{before},9,\n{ex_date},4,0.5\n{later},9,\n")
         rig.now += NS_PER_DAY
         for _ in range(2):
-            feed = Actions("listed", ActionsFeed(path=str(path), instrument=BTC, tz="UTC"))
+            feed = open_feed("listed", ActionsFeed(path=str(path), instrument=BTC, tz="UTC"))
+            assert isinstance(feed, Actions)
             feed.publish(Mock(now=lambda: rig.now, put=rig.send))
             rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=4.0))
             rig.trade(2, 249.5)

@@ -24,12 +24,13 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.connectors.environment import BINDINGS
-from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds, open_feed
+from quorum.connectors.feeds.settings import NewsApiFeed, RssFeed, XFeed, load_feeds
 from quorum.connectors.models.keys import address_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import load_book
+from quorum.streams.processing.feed_kinds import open_feed
 from tests.architecture.tree import ROOT
 from tests.patience import cpu_limit
 from tests.schemas.numbers import NUMBERS_OF_A_BOOK

@@ -11,7 +11,6 @@ from random import Random
 import msgspec
 import pytest
 
-from quorum.connectors.feeds.files import Files
 from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.store.opening import open_store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
@@ -19,6 +18,7 @@ from quorum.schemas.codec import decode
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.processing.feed_host import FeedHost
+from quorum.streams.processing.file_feed import Files
 from tests.cli.commands import quorum
 from tests.connectors.feeds.servers import Binance, Item
 from tests.integration.feeding import fed

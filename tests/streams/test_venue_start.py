@@ -19,7 +19,7 @@ from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.from_instruments import implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Since
-from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, open_feed
+from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind
 from quorum.connectors.feeds.watchdog import InstrumentWatch
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S, Event
@@ -30,6 +30,7 @@ from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.processing.book_feeds import FeedPlan
+from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles

@@ -17,7 +17,7 @@ from typing import Any, Self, TypeAlias
 import aiohttp
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
 
-from quorum.archive.importers.report import printable
+from quorum.connectors.external_data import printable
 from quorum.connectors.feeds.ccxt_exchange import (
     LONGEST_LAG_NS,
     TRAITS,

@@ -9,9 +9,9 @@ from typing import Any
 from quorum.archive.backfill.exchange_history import RefusedError, Venue
 from quorum.archive.backfill.progress import FOLDER, BackfillRequest
 from quorum.archive.importers.import_checks import SAME_PRICE
-from quorum.archive.importers.report import utc
 from quorum.archive.listing import read_series, topic_files
 from quorum.archive.yearly_files import SHARED
+from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
-from quorum.archive.importers.report import utc
 from quorum.archive.layout import source_digest
+from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import merged
 from quorum.display.formats import parse_iso

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from quorum.archive.importers.corporate_actions import distributions, is_unreal, per_new_share, simplest
-from quorum.archive.importers.report import printable
 from quorum.connectors.environment import VARIABLES
+from quorum.connectors.external_data import printable
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.errors import ArchiveError

@@ -17,8 +17,8 @@ from quorum.archive.importers.column_types import floats, mostly, strings
 from quorum.archive.importers.dates import TIME_OF_DAY
 from quorum.archive.importers.headerless import named_by_values, time_column
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import printable
 from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.connectors.external_data import printable
 from quorum.schemas.errors import ArchiveError
 
 CLOCK = "time_of_day"

@@ -26,9 +26,9 @@ from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import is_text, strings, times
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import NO_ROWS, ROW
-from quorum.archive.importers.report import printable, utc
 from quorum.archive.importers.symbols import instruments, of_symbol
 from quorum.archive.layout import SCHEMAS, by_value
+from quorum.connectors.external_data import printable, utc
 from quorum.schemas.base import NS_PER_DAY, market_id
 from quorum.schemas.checks import EARLIEST_NS, check
 from quorum.schemas.errors import ArchiveError, RefusedError

@@ -10,8 +10,8 @@ import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_types import ISO, is_text, mostly, parsed, sample, strings, times
-from quorum.archive.importers.report import printable
 from quorum.archive.importers.settings import MissingOptionError
+from quorum.connectors.external_data import printable
 
 _MONTHS = "jan feb mar apr may jun jul aug sep oct nov dec".split()
 _CLOCK = r"\d{1,2}:\d\d(?::\d\d(?:[.,:]\d+)?)?"

@@ -7,9 +7,10 @@ import pyarrow as pa
 
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.previous_imports import PreviousImports
-from quorum.archive.importers.report import CONFLICT, Report, printable, utc
+from quorum.archive.importers.report import CONFLICT, Report
 from quorum.archive.importers.settings import Settings, check_used
 from quorum.archive.layout import TEXT_KINDS
+from quorum.connectors.external_data import printable, utc
 from quorum.schemas.currencies import currency_of, is_same_money
 from quorum.schemas.errors import ArchiveError
 

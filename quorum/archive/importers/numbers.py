@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_types import floats, is_text
-from quorum.archive.importers.report import printable
+from quorum.connectors.external_data import printable
 from quorum.schemas.errors import ArchiveError
 
 _ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽]|[\x{a0}\x{202f}]"

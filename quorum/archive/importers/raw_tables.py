@@ -23,18 +23,17 @@ from operator import methodcaller
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 
 from quorum.archive.importers.column_names import KNOWN, plain
-from quorum.archive.importers.report import Report, printable
+from quorum.archive.importers.report import Report
+from quorum.connectors.external_data import SEPARATORS, printable, try_decode
 from quorum.connectors.extras import not_installed
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.size_limits import check_unpacked, lines, unzipped
-from quorum.schemas import codec
 from quorum.schemas.errors import ArchiveError
 
 ROW = "#row"
@@ -45,7 +44,6 @@ NO_ROWS = pa.table({ROW: pa.array([], pa.int64())})
 """Table of an empty file."""
 Progress = Callable[[int], None]
 """Called with the number of bytes read since the last call."""
-SEPARATORS = ",;\t|"
 LEGACY_ENCODINGS = ("cp1252", "gb18030", "cp932", "cp949", "cp950", "cp1251", "cp1254", "latin-1")
 SAMPLE_BYTES, SAMPLE_LINES = 1 << 16, 30
 _BLOCK_BYTES = 1 << 22
@@ -285,14 +283,6 @@ def record_table(records: Sequence[dict[str, Any]], rows: Sequence[int]) -> pa.T
     names = list(dict.fromkeys(name for record in records for name in record if name != ROW))
     arrays = [_array([record.get(name) for record in records]) for name in names]
     return pa.table([*arrays, pa.array(rows, pa.int64())], names=[*names, ROW])
-
-
-def try_decode(data: bytes | msgspec.Raw, shape: Any = Any) -> Any:  # noqa: ANN401 - a value of that shape
-    """Decode JSON. Returns None if the data is not valid JSON or has another shape."""
-    try:
-        return msgspec.json.decode(data, type=shape)
-    except codec.UNREADABLE:
-        return None
 
 
 def _array(values: list[Any]) -> pa.Array:

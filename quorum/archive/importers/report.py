@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime, timedelta
 from typing import Literal
 
 import msgspec
 
-from quorum.schemas.base import NS_PER_S
+from quorum.connectors.external_data import printable
 
-EXAMPLE_CHARS = 160
 DUPLICATE = "exact duplicate of an earlier row"
 CONFLICT = "same id as an earlier row but other values; the first is kept"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
@@ -109,17 +107,3 @@ class Report(msgspec.Struct, kw_only=True):
     def losses(self) -> dict[str, Dropped]:
         """Dropped rows by reason, except those that tell nothing: duplicates, blanks and withdrawn trades."""
         return {reason: each for reason, each in self.dropped.items() if reason not in (DUPLICATE, BLANK, SUSPICIOUS)}
-
-
-def printable(text: str) -> str:
-    """Truncate text from a file, and escape characters that could control a terminal or reverse the text."""
-    line = " ".join(text[: 2 * EXAMPLE_CHARS].split())
-    shown = "".join(c if c.isprintable() else c.encode("unicode_escape", "replace").decode() for c in line)
-    return shown if len(shown) <= EXAMPLE_CHARS else shown[: EXAMPLE_CHARS - 1] + "…"
-
-
-def utc(at_ns: int) -> str:
-    """Format a time in ns as ISO 8601 in UTC, without trailing zeros."""
-    seconds, ns = divmod(int(at_ns), NS_PER_S)
-    text = (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%S")
-    return f"{text}{f'.{ns:09}'.rstrip('0').rstrip('.')}Z"

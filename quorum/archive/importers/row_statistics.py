@@ -11,8 +11,9 @@ from msgspec.structs import replace
 
 from quorum.archive.column_checks import Floats, Ints, Mask
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.report import Gaps, Outliers, utc
+from quorum.archive.importers.report import Gaps, Outliers
 from quorum.archive.layout import MARKET_KINDS, by_value
+from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.currencies import may_be_negative
 

@@ -11,9 +11,10 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import CHECKS, Mask, bad_depth, faults
 from quorum.archive.importers.batch import Batch, set_column
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import CONFLICT, DUPLICATE, utc
+from quorum.archive.importers.report import CONFLICT, DUPLICATE
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
 from quorum.archive.layout import DEPTH, MARKET_KINDS, SCHEMAS, with_depth
+from quorum.connectors.external_data import utc
 from quorum.schemas.events.market import BAD_DEPTH
 
 _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}

@@ -19,7 +19,7 @@ from quorum.archive.importers.lean import is_lean, is_lean_actions, lean_actions
 from quorum.archive.importers.market import market_batch
 from quorum.archive.importers.previous_imports import PreviousImports, Source
 from quorum.archive.importers.raw_tables import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
-from quorum.archive.importers.report import Report, printable
+from quorum.archive.importers.report import Report
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.series import series_batch
 from quorum.archive.importers.settings import Settings, check_options
@@ -28,6 +28,7 @@ from quorum.archive.importers.texts import text_batch
 from quorum.archive.importers.timestamps import with_times
 from quorum.archive.importers.vendors import vendor_of
 from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.connectors.external_data import printable
 from quorum.connectors.files.size_limits import check_unpacked
 from quorum.connectors.files.untrusted_paths import file_sha256, is_inside
 from quorum.schemas.errors import ArchiveError

@@ -12,10 +12,10 @@ from quorum.archive.importers.column_types import strings, times
 from quorum.archive.importers.market import is_blank
 from quorum.archive.importers.numbers import numbers
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import printable
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import ENDINGS, instruments, of_symbol
 from quorum.archive.importers.timestamps import Subject, are_midnights, event_times, with_times
+from quorum.connectors.external_data import printable
 from quorum.schemas.base import MARKET
 from quorum.schemas.errors import ArchiveError
 

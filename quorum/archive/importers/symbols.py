@@ -11,9 +11,9 @@ import pyarrow.compute as pc
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import strings
-from quorum.archive.importers.report import printable
 from quorum.archive.importers.settings import check_instrument
 from quorum.archive.layout import TEXT_KINDS
+from quorum.connectors.external_data import printable
 from quorum.schemas.base import base_of
 from quorum.schemas.currencies import NATIONAL, currency_of, is_coin
 from quorum.schemas.errors import ArchiveError

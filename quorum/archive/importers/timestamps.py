@@ -17,10 +17,10 @@ from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_types import ZONED, is_numeric, is_text, mostly, sample, times
 from quorum.archive.importers.dates import as_iso
-from quorum.archive.importers.report import printable
 from quorum.archive.importers.settings import MissingOptionError
 from quorum.archive.importers.vendors import SERVER
 from quorum.archive.layout import TEXT_KINDS
+from quorum.connectors.external_data import printable
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.currencies import is_coin
 from quorum.schemas.errors import ArchiveError

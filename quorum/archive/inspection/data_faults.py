@@ -20,12 +20,13 @@ import pyarrow.compute as pc
 from quorum.archive.backfill.progress import FOLDER as BACKFILLS
 from quorum.archive.importers.batch import TIMES, clock_skew_ms
 from quorum.archive.importers.previous_imports import REPORTS
-from quorum.archive.importers.raw_tables import Progress, try_decode
-from quorum.archive.importers.report import Gaps, Outliers, printable, utc
+from quorum.archive.importers.raw_tables import Progress
+from quorum.archive.importers.report import Gaps, Outliers
 from quorum.archive.importers.row_statistics import PRICED, market_measures, shown_times
 from quorum.archive.layout import MARKET_KINDS, by_value
 from quorum.archive.listing import ArchiveFile, Series, archive_files, read_columns, read_series
 from quorum.archive.yearly_files import SHARED
+from quorum.connectors.external_data import printable, try_decode, utc
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import ArchiveError
 

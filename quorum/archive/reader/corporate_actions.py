@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR
 from quorum.archive.importers.corporate_actions import action_id, at_local_midnight, is_clear, order_of, shows_split
-from quorum.archive.importers.report import Report, utc
+from quorum.archive.importers.report import Report
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.event_reader import read_events
 from quorum.archive.reader.files import READ_ROWS, SourceFile
@@ -25,6 +25,7 @@ from quorum.archive.reader.row_reader import RowReader
 from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.archive.yearly_files import shared_file
+from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

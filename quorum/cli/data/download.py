@@ -127,7 +127,7 @@ async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> 
 
 
 def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:
-    from quorum.archive.importers.report import utc
+    from quorum.connectors.external_data import utc
     from quorum.connectors.store.ranges import merged
 
     yield "requested", f"{utc(request.since_ns)} to {utc(request.until_ns)}"

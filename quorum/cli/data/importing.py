@@ -258,7 +258,7 @@ def _progress(paths: list[Path]) -> Iterator[Callable[[Path], Callable[[int], No
 
 def _line(report: Report) -> str:
     """Return the report of one file as a single line."""
-    from quorum.archive.importers.report import printable
+    from quorum.connectors.external_data import printable
 
     if not report.rows_read:
         return f"{printable(report.source)}: {'no corporate actions' if report.kind == 'actions' else 'empty'}, skipped"

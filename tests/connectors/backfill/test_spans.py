@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.archive.backfill.run import portions
-from quorum.archive.importers.report import utc
+from quorum.connectors.external_data import utc
 from quorum.connectors.store.ranges import merged, missing_ranges
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 

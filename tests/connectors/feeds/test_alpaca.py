@@ -14,11 +14,12 @@ from msgspec.structs import replace
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.feeds.ccxt_exchange import make_venue
 from quorum.connectors.feeds.from_instruments import implied_feeds
-from quorum.connectors.feeds.settings import ExchangeFeed, open_feed
+from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import FeedError, SecretError
 from quorum.streams.ops.feed_history import history_ends, venue_histories
+from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.server import serve
 from quorum.testkit.venue.tape import Print
 from tests.agents.builders import make_book

@@ -16,13 +16,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.archive.importers.settings import Settings
-from quorum.connectors.feeds.files import Files
 from quorum.connectors.feeds.settings import FilesFeed
 from quorum.connectors.feeds.tail import MAX_LINE_BYTES, Tail, record_of
 from quorum.connectors.text_cleaning import content_id
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.streams.processing.file_feed import Files
 from tests.connectors.feeds.recorded_texts import START_NS
 from tests.connectors.feeds.texts_told import RecordingSink, failure, running, since_of, until
 from tests.connectors.importers.files import imported, rows, text_file

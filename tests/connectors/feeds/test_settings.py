@@ -7,11 +7,12 @@ import pytest
 from msgspec import inspect
 
 from quorum.connectors.feeds.ccxt_exchange import interval_ns_of
-from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, load_feeds, open_feed, secrets_of
+from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, load_feeds, secrets_of
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.market import BarClosed, TradeTicked
+from quorum.streams.processing.feed_kinds import open_feed
 from tests.architecture.tree import ROOT
 
 EXCHANGE = "feeds: {b: {kind: exchange, exchange: binance, symbols: [BTC/USDT]"

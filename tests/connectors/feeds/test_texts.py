@@ -12,12 +12,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.feeds.http import HttpFeed
-from quorum.connectors.feeds.settings import load_feeds, open_feed
+from quorum.connectors.feeds.settings import load_feeds
 from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, plain_text, text_event
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_TEXT_CHARS
+from quorum.streams.processing.feed_kinds import open_feed
 from tests.connectors.feeds.texts_told import RecordingSink
 
 KEYS = Keys({"BTC": ("bitcoin", "btc", "digital gold"), "C++": ("c++",), "ETH": ("eth",), "ÖL": ("öl",)})

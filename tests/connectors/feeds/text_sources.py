@@ -15,7 +15,6 @@ from typing import Any
 
 import aiohttp
 
-from quorum.connectors.feeds.files import Files
 from quorum.connectors.feeds.newsapi import NewsApi
 from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.feeds.rss import Rss
@@ -23,6 +22,7 @@ from quorum.connectors.feeds.settings import FilesFeed, NewsApiFeed, RssFeed, We
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, Webhook, sign
 from quorum.connectors.feeds.x import X
 from quorum.connectors.text_cleaning import address_id, text_hash
+from quorum.streams.processing.file_feed import Files
 from tests.connectors.bound import bind
 from tests.connectors.feeds import text_servers as servers
 from tests.connectors.feeds.recorded_texts import COUNT, KEYS, RecordedText, articles, tweets

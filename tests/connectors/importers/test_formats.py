@@ -10,10 +10,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive.importers.report import utc
 from quorum.archive.importers.run import import_files, read_batches
 from quorum.archive.importers.settings import MissingOptionError, Settings
 from quorum.archive.inspection.data_faults import check_archive
+from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import ArchiveError
 from tests.connectors.importers.files import contents, imported, rows, text_file, zip_file

@@ -85,7 +85,7 @@ def _bound(value: float) -> str:
 COMMANDS = f"""\
 # Commands
 
-{GENERATED.format("cli/")}
+{GENERATED.format("quorum/cli/")}
 
 `quorum COMMAND --help` has the details of subcommands and more examples, and `quorum --install-completion` lets your
 shell complete commands and options. An option that does not apply to the way you call a command is refused."""

@@ -41,6 +41,8 @@ def activity(*nets: float, **changes: object) -> Activity:
         fills=6,
         stop_cost=7.0,
         stop_slippage=2.0,
+        slippage=0.0,
+        slippage_bps=0.0,
     )
     return plain._replace(**changes)  # type: ignore[arg-type] # each test names fields that exist
 

@@ -4,7 +4,6 @@ import csv
 from decimal import Decimal, localcontext
 from itertools import pairwise
 from pathlib import Path
-from random import Random
 from typing import Any
 
 import pytest
@@ -16,7 +15,6 @@ from quorum.agents.desk import Desk
 from quorum.display.formats import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
-from quorum.research.imported.nautilus import read_nautilus
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
@@ -205,21 +203,6 @@ def test_equity_leaves_out_later_funding_that_was_logged_before_the_fill(tmp_pat
     for side in ("sell", "buy"):
         session.trade(side, "1", "100")
     assert [fill.equity - run.book.cash for fill in session.read().fills()] == [0, 0, -7]
-
-
-def test_another_engines_fills_form_the_same_round_trips(tmp_path: Path) -> None:
-    session, random, path = Session(tmp_path), Random(1), tmp_path / "fills.csv"
-    lines, held = ["instrument_id,ts_event,order_side,last_qty,last_px,commission,currency"], 0
-    for _ in range(60):
-        change, price = random.choice([n - held for n in range(-2, 3) if n != held]), random.randint(50, 150)
-        held, side = held + change, "buy" if change > 0 else "sell"
-        session.trade(side, str(abs(change)), str(price), "0.7")
-        lines.append(f"BTC.X,{iso(session.at)},{side.upper()},{abs(change)},{price},0.7 USD,USD")
-    path.write_text("\n".join(lines), "utf-8")
-    ours, theirs = session.read().trading.closed, [x for x in read_nautilus(path, lambda _: 1).trades if x.closed_at]
-    assert len(ours) > 20
-    assert [(x.side, x.opened_at, x.closed_at) for x in theirs] == [(x.side, x.opened_at, x.closed_at) for x in ours]
-    assert [x.net for x in theirs] == pytest.approx([float(x.net) for x in ours])
 
 
 PRICES = st.builds(

@@ -288,7 +288,7 @@ def test_a_comparison_notices_other_data_but_not_a_moved_archive() -> None:
 
 @pytest.mark.slow
 def test_compare_refuses_folders_without_metrics(run: quorum.Run) -> None:
-    assert "is neither a run nor" in refusal("compare", run.folder, "other")
+    assert "is not the folder of a run" in refusal("compare", run.folder, "other")
     command("replay", BTC, "--to", "2024-01-01T01:00", "--log", "none", "--out", "other")
     assert "without a log has no metrics" in refusal("compare", run.folder, "other")
     Path("other/summary.json").write_text("{")

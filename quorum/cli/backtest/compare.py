@@ -1,4 +1,4 @@
-"""`quorum compare`: shows a run beside another run, another engine's backtest, or its own backtest."""
+"""`quorum compare`: shows a run beside another run or its own backtest."""
 
 from __future__ import annotations
 
@@ -8,35 +8,19 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, pairs, refuse_options
+from quorum.cli.options import AsJson, refuse_options
 from quorum.cli.printing import print_caveats, print_json, print_table, say
 from quorum.runtime.garbage_collection import gc_paused
-from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.replay.difference.align import Difference
     from quorum.replay.difference.comparison import Comparison
 
-_OTHER = "Another run, freqtrade's result (zip, JSON, folder) or NautilusTrader's fills (CSV)."
-_OF_AN_ENGINE = ("strategy", "within_s", "instrument")
-_OF_A_LIVE_RUN = ("archive", "code", "html")
-
 
 def compare(
     ctx: typer.Context,
     run: Annotated[Path, typer.Argument(metavar="RUN", help="Folder of a run.")],
-    other: Annotated[Path | None, typer.Argument(metavar="[OTHER]", help=_OTHER)] = None,
-    strategy: Annotated[str, typer.Option(help="For freqtrade: which strategy, if the result has several.")] = "",
-    within_s: Annotated[
-        int | None,
-        typer.Option(
-            min=0, help="For another engine: seconds by which matching entries may differ. Default: two bars."
-        ),
-    ] = None,
-    instrument: Annotated[
-        list[str] | None,
-        typer.Option(metavar="THEIRS=OURS", help="For another engine: an instrument whose symbols differ. Repeatable."),
-    ] = None,
+    other: Annotated[Path | None, typer.Argument(metavar="[OTHER]", help="Folder of another run.")] = None,
     archive: Annotated[
         str | None,
         typer.Option(help="For a live run: archive or lake to backtest on. Without it, data is not measured."),
@@ -47,41 +31,24 @@ def compare(
     html: Annotated[Path | None, typer.Option(help="For a live run: write a page with the changed orders.")] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show how a run differs from another run, from another engine's backtest, or from its own backtest.
+    """Show how a run differs from another run or from its own backtest.
 
     Two runs: the settings and metrics that differ, and the first event that does. Nothing is replayed.
-
-    A run and a result of freqtrade or NautilusTrader: their closed trades are matched, and the difference in profit is
-    split into prices, size, fees and unmatched trades. NautilusTrader writes its fills with
-    engine.trader.generate_fills_report().to_csv("fills.csv").
 
     A live run alone, from `quorum books export`: replays lead from its backtest to the session, one change at a time:
     data, decisions, latency, fees, fills. The parts add up exactly. No paid model is called.
 
     Example: quorum compare runs/btc runs/pair
 
-    Example: quorum compare runs/btc user_data/backtest_results --strategy Cross
-
     Example: quorum compare runs/live --archive archive --html gap.html
     """
-    from quorum.research.imported.freqtrade import LATEST
-    from quorum.storage.rundir import BOOK
-
     if other is None:
         from quorum.cli.backtest.compare_live import compare_with_backtest
 
-        refuse_options(ctx, "a live run alone", *_OF_AN_ENGINE)
         compare_with_backtest(run, archive, code or [], html, as_json)
-    elif (other / BOOK).is_file():
-        refuse_options(ctx, "two runs", *_OF_AN_ENGINE, *_OF_A_LIVE_RUN)
-        _compare_runs(run, other, as_json)
-    elif other.is_file() or (other / LATEST).is_file():
-        from quorum.cli.backtest.imported import compare_with_engine
-
-        refuse_options(ctx, "another engine's result", *_OF_A_LIVE_RUN)
-        compare_with_engine(run, other, strategy, within_s, pairs("--instrument", instrument, "THEIRS=OURS"), as_json)
     else:
-        raise ArchiveError(f"{other}: is neither a run nor a result of freqtrade or NautilusTrader; check the path")
+        refuse_options(ctx, "two runs", "archive", "code", "html")
+        _compare_runs(run, other, as_json)
 
 
 def _compare_runs(a: Path, b: Path, as_json: bool) -> None:

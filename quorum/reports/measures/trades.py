@@ -245,18 +245,18 @@ class Activity(NamedTuple):
     holding_ns: Sequence[int]
     """Holding time of each closed round trip."""
     fees: float
-    traded_notional: float = 0.0
-    equity: Floats = np.empty(0)
-    gross_exposure: Floats = np.empty(0)
+    traded_notional: float
+    equity: Floats
+    gross_exposure: Floats
     """Gross exposure at the same marks as `equity`."""
-    in_market_ns: int = 0
-    span_ns: int = 0
-    orders: int = 0
-    fills: int = 0
-    stop_cost: float = 0.0
-    stop_slippage: float = 0.0
-    slippage: float = 0.0
-    slippage_bps: float = 0.0
+    in_market_ns: int
+    span_ns: int
+    orders: int
+    fills: int
+    stop_cost: float
+    stop_slippage: float
+    slippage: float
+    slippage_bps: float
 
 
 def _covered_ns(since: Ints, until: Ints) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from decimal import localcontext
 from pathlib import Path
 from typing import NamedTuple
@@ -95,7 +95,7 @@ class Compared(msgspec.Struct, frozen=True):
 
 def compare(a: Finished, b: Finished) -> Compared:
     """Return the differences between two runs."""
-    metrics = metric_pairs(METRICS, a.summary.metrics, b.summary.metrics)
+    metrics = _metric_pairs(a.summary.metrics, b.summary.metrics)
     own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
     return Compared(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
 
@@ -109,9 +109,9 @@ def setting_pairs(a: Book, b: Book) -> list[SettingPair]:
     ]
 
 
-def metric_pairs(names: Iterable[str], a: Values, b: Values) -> list[MetricPair]:
-    """Return these metrics of two results side by side."""
-    found = ((name, a.get(name), b.get(name)) for name in names)
+def _metric_pairs(a: Values, b: Values) -> list[MetricPair]:
+    """Return the metrics of two runs side by side."""
+    found = ((name, a.get(name), b.get(name)) for name in METRICS)
     return [MetricPair(name, x, y, None if x is None or y is None else round(y - x, 6)) for name, x, y in found]
 
 

@@ -1,1 +1,0 @@
-"""Reads the backtests of freqtrade and NautilusTrader, and compares their trades with those of a run."""

@@ -1,4 +1,4 @@
-"""The executor of a real account on Kafka: crashes, two at once, lost connections, and shadow trading."""
+"""The executor of a real account on Kafka: crashes, two at once, and lost connections."""
 
 from __future__ import annotations
 
@@ -37,7 +37,6 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.monitoring.health import Health
-from quorum.testkit.shadow import run_shadow, shadow_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.connectors.venues.rig import PRICE, SPOT
@@ -326,14 +325,3 @@ def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: Di
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: "max_order_notional of 1" in str(history(kafka, "real")[0]))
     assert not venue.engine.orders
-
-
-def test_a_shadow_sends_and_writes_nothing(kafka: Kafka, venue: DirectVenue, caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level("INFO", "quorum.shadow")
-    as_desk(kafka, shadow_of(BOOK), BookChanged)
-    with _running(partial(run_shadow, kafka, BOOK, "test", venue)):
-        wait_for(lambda: "shadowing" in caplog.text)
-        as_desk(kafka, shadow_of(BOOK), OrderRequested)
-        wait_for(lambda: "would place" in caplog.text)
-    assert not venue.engine.orders
-    assert (len(history(kafka, "real")[0]), len(history(kafka, "real-shadow")[0])) == (0, 1)

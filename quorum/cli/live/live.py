@@ -15,7 +15,6 @@ from quorum.cli.options import Overrides, Yes, refuse_options
 from quorum.cli.printing import say, tell
 
 if TYPE_CHECKING:
-    from quorum.schemas.book.book import Book
     from quorum.streams.hosting.service import Service
     from quorum.streams.move_to_kafka import Move
     from quorum.streams.ops import changes
@@ -61,7 +60,6 @@ def live(
     every_s: Every = 60.0,
     executor: Executor = "paper",
     yes: Yes = False,
-    shadow: Annotated[bool, typer.Option("--shadow", help="Run paper copies, named NAME-shadow, instead.")] = False,
     alerts: Alerts = None,
     feeds: Feeds = "",
     serve: Annotated[bool, typer.Option("--serve", help="Serve the web UI on this machine.")] = False,
@@ -88,6 +86,7 @@ def live(
     Example: quorum live btc.yaml --move --feeds implied --serve
     """
     from quorum.cli.live.optional_parts import add_feeds, add_page
+    from quorum.storage.book.files import load_book
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.hosting.service import Service
     from quorum.streams.live import ROLES
@@ -96,9 +95,9 @@ def live(
     if not lake:
         refuse_options(ctx, "a session without --lake", "every_s")
     if move:
-        refuse_options(ctx, "--move", "shadow", "start")
+        refuse_options(ctx, "--move", "start")
     tune_interpreter()
-    read = _read(books, overrides, as_shadows=shadow)
+    read = [load_book(path, overrides) for path in books]
     service = Service(name, "live", port, host, keys_of(read))
     if alerts:
         service.add_alerts(alerts)
@@ -117,17 +116,6 @@ def live(
     service.acts_as.append("operator")
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
     service.run(roles, start, *steps, processes=processes, books=running)
-
-
-def _read(files: Sequence[Path], overrides: list[str] | None, *, as_shadows: bool) -> list[Book]:
-    from quorum.storage.book.files import load_book
-
-    books = [load_book(path, overrides) for path in files]
-    if as_shadows:
-        from quorum.testkit.shadow import shadow_of
-
-        return [shadow_of(book) for book in books]
-    return books
 
 
 def _move(service: Service, move: Move, start: changes.Start) -> None:

@@ -86,7 +86,7 @@ def paper(
         trust_books([book] if start.file is book else [])
         for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
             capped = capped_by_file(start.book, book)
-            keys = confirmed_keys(capped, AccountOptions(venue, url, confirm, cannot_withdraw, shadow=False))
+            keys = confirmed_keys(capped, AccountOptions(venue, url, confirm, cannot_withdraw))
             process.add_executor(capped, venue, url, keys, cannot_withdraw=cannot_withdraw)
         terminal = Terminal(decided)
         process.run(partial(_start, event_log, start), add_page(process, port, terminal.show), display=terminal)

@@ -23,7 +23,6 @@ class AccountOptions(NamedTuple):
     url: str
     confirm: str
     cannot_withdraw: bool
-    shadow: bool
 
 
 def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
@@ -35,7 +34,6 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.kafka.access_errors import await_rights
     from quorum.streams.kafka.admin import create_topics
-    from quorum.testkit.shadow import run_shadow
 
     name = chosen(book, options.venue)
     credentials = confirmed_keys(book, options)
@@ -44,10 +42,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
         require_safe(venue, cannot_withdraw=options.cannot_withdraw)
         create_topics(kafka)
-        if options.shadow:
-            health.running("shadow")
-            run_shadow(kafka, book, name, venue, stopping)
-        elif await_rights(kafka, ["venue"], health, stopping):
+        if await_rights(kafka, ["venue"], health, stopping):
             VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)
 
 
@@ -57,7 +52,7 @@ def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
 
     typed, account = options.confirm, book.accounts[options.venue]
     keys = credentials_of(account)
-    if account.testnet or options.shadow:
+    if account.testnet:
         return keys
     if not typed and sys.stdin.isatty():
         typer.echo(

@@ -12,7 +12,7 @@ from quorum.cli.live.live import Every, Host, Lake, Name, Port, Processes, Start
 from quorum.cli.live.real_executor import AccountOptions, execute
 from quorum.cli.options import Overrides, amount, refuse_options
 from quorum.cli.printing import say
-from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
+from quorum.cli.venue.options import CannotWithdraw, Confirm, Url, VenueName
 from quorum.display.choices import one_of
 from quorum.schemas.errors import QuorumError
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.hosting.service import Service
 
-_OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw", "shadow")
+_OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw")
 _ONLY_FOR = {
     **dict.fromkeys(("lake", "topics", "every_s"), ("archiver",)),
     **dict.fromkeys(("comprehend", "per_day_usd"), ("sentiment",)),
@@ -62,7 +62,6 @@ def worker(
     confirm: Confirm = "",
     url: Url = "",
     cannot_withdraw: CannotWithdraw = False,
-    shadow: Shadow = False,
     overrides: Overrides = None,
     processes: Processes = None,
 ) -> None:
@@ -90,7 +89,7 @@ def worker(
     check_options(ctx)
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
     if venue:
-        account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
+        account = AccountOptions(venue, url, confirm, cannot_withdraw)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
     elif role == "feed" and _is_book(subject):
         _feed_book(Service(name, role, port, host), load_book(Path(subject), overrides), feeds)

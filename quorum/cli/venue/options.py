@@ -22,9 +22,6 @@ Confirm = Annotated[str, typer.Option(help="The book's name, to trade real money
 CannotWithdraw = Annotated[
     bool, typer.Option("--key-cannot-withdraw", help="You have checked this, at a venue that does not say.")
 ]
-Shadow = Annotated[
-    bool, typer.Option("--shadow", help="Send nothing; log what would be sent for `quorum live --shadow`.")
-]
 
 
 def chosen(book: Book, venue: str) -> str:

@@ -66,8 +66,8 @@ def test_markup_in_instrument_names_is_printed_literally(tmp_path: Path, monkeyp
 
 
 def test_rejects_a_bad_path_in_one_sentence(tmp_path: Path) -> None:
-    assert "contains no archive" in refusal("data", "check", tmp_path)
-    assert "contains no archive" in refusal("data", "check", tmp_path / "none")
+    assert "not an archive" in refusal("data", "check", tmp_path)
+    assert "not an archive" in refusal("data", "check", tmp_path / "none")
 
 
 def test_an_unreadable_file_does_not_hide_the_findings(tmp_path: Path) -> None:

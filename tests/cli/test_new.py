@@ -156,7 +156,7 @@ def test_rejects_an_archive_that_cannot_be_traded(tmp_path: Path) -> None:
     texts = archive(tmp_path / "t", tweets=[tweet("a")])
     for args, error in (
         (("--archive", tmp_path / "none"), "none: no such archive; .*--archive ''"),
-        (("--archive", tmp_path), "contains no archive"),
+        (("--archive", tmp_path), "not an archive"),
         (("--archive", texts), "contains no market data"),
         (("--archive", made), f"bars of {BTC} of 60 s and {ETH} of 3600 s, .*choose with --instrument"),
         (

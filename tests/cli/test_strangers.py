@@ -16,12 +16,13 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.archive import listing
 from quorum.archive.lake.chains import read_partition
 from quorum.archive.lake.compact import compact
 from quorum.archive.lake.kafka_record import KafkaRecord
 from quorum.archive.lake.records import read_table
 from quorum.archive.processed.build import build
+from quorum.archive.reader.files import SourceFile, read_columns
+from quorum.archive.reader.listing import ALWAYS
 from quorum.connectors.files import parquet, size_limits
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.replay import _table_difference
@@ -108,15 +109,11 @@ def test_an_audit_does_not_unpack_a_bomb_among_the_outputs(tmp_path: Path) -> No
 
 
 @pytest.mark.usefixtures("small")
-@pytest.mark.parametrize("whole_bytes", [0, FREE])
 @pytest.mark.parametrize("make", [one_text_in_every_row, pages_of_zeros])
-def test_columns_of_a_bomb_are_not_read_whole_or_by_ranges(
-    make: Callable[[], bytes], whole_bytes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(listing, "WHOLE_BYTES", whole_bytes)
-    file = listing.ArchiveFile("a.parquet", "news", "a", (tmp_path / "a.parquet").write_bytes(make()))
+def test_columns_of_a_bomb_are_not_read(make: Callable[[], bytes], tmp_path: Path) -> None:
+    (path := tmp_path / "a.parquet").write_bytes(make())
     with pytest.raises(ArchiveError, match=r"a\.parquet: unpacks to more"):
-        listing.read_columns(FolderStore(tmp_path), file, ["text"])
+        read_columns(SourceFile(path, path.name, "news", "parquet", *ALWAYS), ["text"])
 
 
 @pytest.mark.usefixtures("small")

@@ -7,12 +7,15 @@ from pathlib import Path
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 import pytest
 
 from quorum.archive.importers.settings import Settings
 from quorum.archive.inspection.data_faults import Found, check_archive
-from quorum.archive.layout import SCHEMAS, write
+from quorum.archive.layout import ROW_GROUP_ROWS, SCHEMAS, write
+from quorum.connectors.store.cache import SMALL_BYTES
+from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
@@ -162,7 +165,7 @@ def test_empty_unsorted_and_damaged_files_are_named(tmp_path: Path) -> None:
 
 
 def test_rejects_a_folder_that_is_not_an_archive(tmp_path: Path) -> None:
-    with pytest.raises(ArchiveError, match="contains no archive"):
+    with pytest.raises(ArchiveError, match="not an archive"):
         checked(tmp_path)
 
 
@@ -212,7 +215,17 @@ def test_finds_the_clock_skew_of_recordings_from_2024(kind: str, shared_data: Da
     assert 1_200 <= series.clock_skew_ms <= 1_400
 
 
-def test_a_file_that_is_read_by_ranges_has_the_same_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    whole = checked(archive(tmp_path, bars=clean_bars()))
-    monkeypatch.setattr("quorum.archive.listing.WHOLE_BYTES", 0)
-    assert checked(tmp_path) == whole
+def test_a_csv_file_is_checked_because_a_replay_reads_it(tmp_path: Path) -> None:
+    (tmp_path / "bars").mkdir()
+    pa_csv.write_csv(table("bars", [*clean_bars(), bar(minute=MINUTES - 1)]), tmp_path / "bars/own.csv")
+    assert [(each.source, each.rows, each.duplicates) for each in checked(tmp_path).series] == [("own", MINUTES + 1, 1)]
+
+
+@pytest.mark.slow
+def test_an_object_that_is_fetched_by_ranges_has_the_same_findings(s3_lake: str, tmp_path: Path) -> None:
+    values = np.random.default_rng(0).uniform(100, 101, (ROW_GROUP_ROWS + 10_000, 2)).tolist()
+    rows = table("trades", [trade(number=i, at=DAY + i, price=a, size=b) for i, (a, b) in enumerate(values)])
+    write(bucket := open_store(s3_lake), "trades", rows, "one")
+    (name,) = write(folder := tmp_path / "archive", "trades", rows, "one")
+    assert (folder / name).stat().st_size > SMALL_BYTES
+    assert check_archive(bucket) == checked(folder)

@@ -9,7 +9,8 @@ from typing import Any
 from quorum.archive.backfill.exchange_history import RefusedError, Venue
 from quorum.archive.backfill.progress import FOLDER, BackfillRequest
 from quorum.archive.importers.import_checks import SAME_PRICE
-from quorum.archive.listing import read_series, topic_files
+from quorum.archive.reader.files import read_series
+from quorum.archive.reader.locate import Root, folder_files
 from quorum.archive.yearly_files import SHARED
 from quorum.connectors.external_data import utc
 from quorum.connectors.store.protocol import Store
@@ -55,12 +56,13 @@ async def check_overlap(venue: Venue, store: Store, request: BackfillRequest) ->
 def _newest(store: Store, request: BackfillRequest) -> dict[int, dict[str, Any]]:
     """Return the newest bars of this download, or else of an import, by their opening time."""
     others = {each.key for each in store.list(f"{FOLDER}/") if request.digest not in each.key}
-    files = [file for file in topic_files(store, "", "bars") if f"{FOLDER}/bars-{file.source}.json" not in others]
-    files.sort(key=lambda file: (file.source == request.digest, file.source, file.key), reverse=True)
+    stored = folder_files(Root.of_store(store), "bars")
+    files = [file for file in stored if f"{FOLDER}/bars-{file.source}.json" not in others]
+    files.sort(key=lambda file: (file.source == request.digest, file.source, file.name), reverse=True)
     found: dict[int, dict[str, Any]] = {}
     for source, newest_first in groupby(files, lambda file: file.source):
         for file in newest_first:
-            for series, rows in read_series(store, file, ["number", "close", "volume"], request.instrument):
+            for series, rows in read_series(file, ["number", "close", "volume"], request.instrument):
                 if series.interval_ns == request.interval_ns:
                     found |= {row["number"]: row for row in rows[-COMPARED_BARS:].to_pylist()}
             if len(found) >= COMPARED_BARS or not (found or source == SHARED):

@@ -27,7 +27,8 @@ from quorum.archive.importers.row_statistics import gaps
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.settings import Settings
 from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
-from quorum.archive.listing import ArchiveFile, read_columns
+from quorum.archive.reader.files import SourceFile, read_columns
+from quorum.archive.reader.locate import Root, folder_files
 from quorum.connectors.feeds.ccxt_exchange import Candle, together
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import missing_ranges
@@ -73,7 +74,7 @@ async def backfill(
             raise VenueError(f"{venue.name}: no candle of the requested time is final yet; try again later")
         request = replace(request, until_ns=until_ns)
     completed, outcome = CompletedSpans(store, request), Outcome(request.since_ns)
-    job = _Job(venue, store, request, completed, outcome, progress)
+    job = _Job(venue, store, Root.of_store(store), request, completed, outcome, progress)
     if missing := missing_ranges([(request.since_ns, request.until_ns)], completed.spans):
         begins_ns = min(await _first_available_ns(venue, request), request.until_ns)
         if missing[0][0] == request.since_ns:
@@ -130,6 +131,7 @@ class _Job:
 
     venue: Venue
     store: Store
+    root: Root
     request: BackfillRequest
     completed: CompletedSpans
     outcome: Outcome
@@ -161,7 +163,7 @@ class _Job:
     def _stored(self, column: str) -> Iterator[tuple[Ints, Ints]]:
         for lo, hi in portions((self.outcome.begins_ns, self.request.until_ns), self.request.kind):
             for file in self._files(lo):
-                table = read_columns(self.store, file, sorted({"observed_at", column}))
+                table = read_columns(file, sorted({"observed_at", column}))
                 at = table["observed_at"].to_numpy()
                 inside = (at >= lo) & (at < hi)
                 yield table[column].to_numpy()[inside], at[inside]
@@ -222,14 +224,14 @@ class _Job:
         place, files = schema.get_field_index("key"), self._files(portion[0])
         columns.insert(place, [request.instrument] * len(columns[0]))
         fetched = pa.table(columns, schema=schema.set(place, pa.field("key", pa.string())))
-        table = pa.concat_tables([*(read_columns(self.store, file, schema.names) for file in files), fetched])
+        table = pa.concat_tables([*(read_columns(file, schema.names) for file in files), fetched])
         report = Report(source=request.source, kind=request.kind)
         rows = examine(
             Batch(Settings(kind="bars" if request.kind == "bars" else "ticks"), report, with_positions(table))
         )
         if rows.num_rows:
             keys = write(self.store, request.kind, rows, request.source)
-            for outdated in sorted({file.key for file in files}.difference(keys)):
+            for outdated in sorted({file.name for file in files}.difference(keys)):
                 self.store.delete(outdated)
             outcome.files += len(keys)
         self.completed.add(portion)
@@ -238,12 +240,8 @@ class _Job:
         for reason, dropped in report.losses.items():  # exact duplicates are expected: pages and portions overlap
             outcome.dropped.setdefault(reason, Dropped(0, dropped.example)).rows += dropped.rows
 
-    def _files(self, at_ns: int) -> list[ArchiveFile]:
+    def _files(self, at_ns: int) -> list[SourceFile]:
         """Return this source's files of a month, or for trades of an hour."""
         kind, digest = self.request.kind, self.request.digest
-        listed = self.store.list(f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}/")
-        return [
-            ArchiveFile(each.key, kind, digest, each.size)
-            for each in listed
-            if each.key.endswith(f"/{kind}-{digest}.parquet")
-        ]
+        folder = f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}"
+        return [file for file in folder_files(self.root, folder) if file.path.name == f"{kind}-{digest}.parquet"]

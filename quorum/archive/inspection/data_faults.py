@@ -24,7 +24,8 @@ from quorum.archive.importers.raw_tables import Progress
 from quorum.archive.importers.report import Gaps, Outliers
 from quorum.archive.importers.row_statistics import PRICED, market_measures, shown_times
 from quorum.archive.layout import MARKET_KINDS, by_value
-from quorum.archive.listing import ArchiveFile, Series, archive_files, read_columns, read_series
+from quorum.archive.reader.files import Series, SourceFile, read_columns, read_series
+from quorum.archive.reader.locate import LAKE, archive_files
 from quorum.archive.yearly_files import SHARED
 from quorum.connectors.external_data import printable, try_decode, utc
 from quorum.connectors.store.protocol import Store
@@ -119,17 +120,17 @@ def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
     """Check all files of an archive or a lake. Raises ArchiveError if it is neither, and StoreError on a failure."""
     found = Found()
     names = source_names(store)
-    by_key: dict[tuple[str, str], list[ArchiveFile]] = defaultdict(list)
+    by_key: dict[tuple[str, str], list[SourceFile]] = defaultdict(list)
     shares: dict[str, int] = {}
     for file in archive_files(store):
-        keys = _keys(store, file, found)
-        shares[file.key] = file.size // max(1, len(keys))
-        progress(file.size - shares[file.key] * len(keys))
+        keys = _keys(file, found)
+        shares[file.name] = file.size // max(1, len(keys))
+        progress(file.size - shares[file.name] * len(keys))
         for key in keys:
             by_key[file.kind, key].append(file)
     shared: dict[str, dict[str, list[Part]]] = {}
     for (kind, key), files in sorted(by_key.items()):
-        for series, tables in _read(store, key, files, shared).items():
+        for series, tables in _read(key, files, shared).items():
             sources = [(names.get((kind, digest), digest), table) for digest, table in tables.items()]
             gaps = _gaps_together(kind, list(tables.values())) if kind in MARKET_KINDS and len(tables) > 1 else None
             about: dict[str, Any] = {"key": printable(key), "kind": kind, "interval_ns": series.interval_ns}
@@ -139,7 +140,7 @@ def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
                 found.series.append(_measured(about, source, table))
                 found.series[-1].gaps = None if gaps else found.series[-1].gaps
             found.overlaps += filter(None, (_overlap(series, *pair) for pair in _pairs(kind, sources)))
-        progress(sum(shares[file.key] for file in files))
+        progress(sum(shares[file.name] for file in files))
     return found
 
 
@@ -155,38 +156,39 @@ def source_names(store: Store) -> dict[tuple[str, str], str]:
     return names
 
 
-def _keys(store: Store, file: ArchiveFile, found: Found) -> list[str]:
+def _keys(file: SourceFile, found: Found) -> list[str]:
     """Return the keys in a file, and note errors that concern the whole file."""
+    name = f"{LAKE}/{file.name}" if file.of_lake else file.name
     try:
-        table = read_columns(store, file, ("key", "observed_at"))
+        table = read_columns(file, ("key", "observed_at"))
     except ArchiveError as error:
-        found.files.append(FileFound(file.key, str(error).partition(": ")[2]))
+        found.files.append(FileFound(name, str(error).partition(": ")[2]))
         return []
     at = table["observed_at"].to_numpy()
     late = int(np.count_nonzero(np.diff(at) < 0))
     if not len(at):
-        found.files.append(FileFound(file.key, "is empty"))
+        found.files.append(FileFound(name, "is empty"))
     elif late:
-        found.files.append(FileFound(file.key, f"is not sorted: {late:,} rows are earlier than the row before them"))
+        found.files.append(FileFound(name, f"is not sorted: {late:,} rows are earlier than the row before them"))
     return sorted(pc.unique(table["key"]).to_pylist())
 
 
 def _read(
-    store: Store, key: str, files: Iterable[ArchiveFile], shared: dict[str, dict[str, list[Part]]]
+    key: str, files: Iterable[SourceFile], shared: dict[str, dict[str, list[Part]]]
 ) -> dict[Series, dict[str, pa.Table]]:
     """Return the rows of a key by series and source, sorted by time. `shared` keeps the files that all keys need."""
     parts: dict[Series, dict[str, list[pa.Table]]] = defaultdict(lambda: defaultdict(list))
     for file in files:
         columns = (*TIMES, *PRICED.get(file.kind, ["id"]))
         if file.source != SHARED:
-            for series, table in read_series(store, file, columns, key):
+            for series, table in read_series(file, columns, key):
                 parts[series][file.source].append(table)
             continue
-        if file.key not in shared:
-            shared[file.key] = defaultdict(list)
-            for series, table in read_series(store, file, (*columns, "source")):
-                shared[file.key][series.key].append((series, table))
-        for series, table in shared[file.key].pop(key):
+        if file.name not in shared:
+            shared[file.name] = defaultdict(list)
+            for series, table in read_series(file, (*columns, "source")):
+                shared[file.name][series.key].append((series, table))
+        for series, table in shared[file.name].pop(key):
             for source, rows in by_value(table, "source"):
                 parts[series][source].append(rows.drop_columns("source"))
     return {

@@ -17,7 +17,8 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import Floats, Ints
 from quorum.archive.importers.row_statistics import outliers
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS, by_value
-from quorum.archive.listing import ArchiveFile, archive_files, read_columns
+from quorum.archive.reader.files import SourceFile, read_columns
+from quorum.archive.reader.locate import archive_files
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.currencies import is_coin
@@ -80,9 +81,9 @@ def take_inventory(store: Store) -> Inventory:
     texts: set[str] = set()
     for newest in _sources(store):
         if newest[0].kind in TEXT_KINDS:
-            texts |= {key for file in newest for key in read_columns(store, file, ("key",))["key"].to_pylist()}
+            texts |= {key for file in newest for key in read_columns(file, ("key",))["key"].to_pylist()}
         elif newest[0].kind in MARKET_KINDS:
-            _add_rows(store, newest, parts)
+            _add_rows(newest, parts)
     markets: dict[str, Market] = {}
     for kind in MARKET_KINDS:
         for key in sorted(key for of, key in parts if of == kind and key not in markets):
@@ -90,17 +91,17 @@ def take_inventory(store: Store) -> Inventory:
     return Inventory(dict(sorted(markets.items())), tuple(sorted(texts)))
 
 
-def _sources(store: Store) -> list[list[ArchiveFile]]:
+def _sources(store: Store) -> list[list[SourceFile]]:
     """Return the newest files of each source, newest source first, so that consecutive days stay consecutive."""
     sources = groupby(archive_files(store), key=lambda file: (file.kind, file.source))
     newest = [list(files)[: -FILES - 1 : -1] for _, files in sources]
-    return sorted(newest, key=lambda files: files[0].key, reverse=True)
+    return sorted(newest, key=lambda files: files[0].name, reverse=True)
 
 
-def _add_rows(store: Store, newest: list[ArchiveFile], parts: dict[tuple[str, str], list[pa.Table]]) -> None:
+def _add_rows(newest: list[SourceFile], parts: dict[tuple[str, str], list[pa.Table]]) -> None:
     """Add the rows of a source's newest files to their instruments, until these have enough."""
     for file in newest:
-        table = read_columns(store, file, ("key", *_COLUMNS[file.kind]))
+        table = read_columns(file, ("key", *_COLUMNS[file.kind]))
         is_incomplete = False
         for key, rows in by_value(table, "key"):
             tables = parts[file.kind, key]

@@ -2,19 +2,20 @@
 
 A source is an archive (`TOPIC/year=…/month=…/[day=…/[hour=…/]]*.parquet`), a lake, which contains an archive in `raw/`,
 or a single file in archive columns: Parquet, CSV or JSON lines (the last two may be gzipped). Sources are in a folder
-or in a bucket, which is read through a local mirror. Tables are read lazily, a bounded number of rows at a time.
+or in a bucket, which is read through a local mirror. A replay reads tables lazily, a bounded number of rows at a
+time.
 """
 
 from __future__ import annotations
 
 import io
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import BinaryIO, TypeAlias
+from typing import BinaryIO, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
@@ -23,7 +24,7 @@ import pyarrow.csv as pa_csv
 import pyarrow.json as pa_json
 import pyarrow.parquet as pq
 
-from quorum.archive.layout import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, with_depth
+from quorum.archive.layout import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, by_value, with_depth
 from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.row_groups import (
     FOOTER_BYTES,
@@ -31,12 +32,13 @@ from quorum.archive.reader.row_groups import (
     RowFilter,
     as_tables,
     footer,
+    group_spans,
     groups,
     read,
     spans,
     zones,
 )
-from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, repeated_texts
+from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, read_parquet, repeated_texts
 from quorum.connectors.files.size_limits import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
 from quorum.schemas.codec import decode
@@ -85,6 +87,12 @@ class SourceFile:
         return str(self.path) if self.mirror is None else self.mirror.place
 
     @property
+    def source(self) -> str:
+        """The source that the file's name states: the digest of an import or a download, or a lake's partition."""
+        source = self.path.name.partition(".")[0].removeprefix(f"{self.kind}-")
+        return source.partition("-")[0] if self.of_lake else source
+
+    @property
     def size(self) -> int:
         """Size in bytes."""
         return self.path.stat().st_size if self.mirror is None else self.mirror.size
@@ -109,6 +117,15 @@ class SourceFile:
                 found = spans(footer(opened, self.size), with_depth(COLUMNS[self.kind]).names, row_filter)
                 ranges = [] if not found else found[0] if self.size > WHOLE_BYTES else ranges
             opened.fetch(ranges)
+
+
+class Series(NamedTuple):
+    """The rows of one kind for one instrument or subject."""
+
+    key: str
+    kind: str
+    interval_ns: int
+    """Length of bars; 0 for other kinds."""
 
 
 def extent(file: SourceFile) -> tuple[int, int] | None:
@@ -181,6 +198,29 @@ def parts(
         raise unreadable(file, f"{file.form} of {file.kind}", error) from None
 
 
+def read_columns(file: SourceFile, names: Sequence[str]) -> pa.Table:
+    """Return some columns of all rows at once, with keys as plain text. Raises as `parts` does."""
+    stored = COLUMNS[file.kind]
+    schema = pa.schema(
+        [(name, pa.string() if name in ("key", "source") else stored.field(name).type) for name in names]
+    )
+    try:
+        found = [_parquet_columns(file, names)] if file.form == "parquet" else tables(file)
+        checked = [pa.table([_column(file, table, field, 0) for field in schema], schema=schema) for table in found]
+    except (OSError, pa.ArrowException) as error:
+        raise unreadable(file, f"{file.form} of {file.kind}", error) from None
+    return pa.concat_tables(checked) if checked else schema.empty_table()
+
+
+def read_series(file: SourceFile, names: Sequence[str], key: str = "") -> Iterator[tuple[Series, pa.Table]]:
+    """Yield columns of a file for each of its series, or for those of one key. Raises as `parts` does."""
+    is_bars = file.kind == "bars"
+    table = read_columns(file, list(dict.fromkeys(["key", *names, *(["interval_ns"] if is_bars else [])])))
+    for name, rows in by_value(table.filter(pc.equal(table["key"], key)) if key else table, "key"):
+        for interval_ns, part in by_value(rows, "interval_ns") if is_bars else [(0, rows)]:
+            yield Series(name, file.kind, interval_ns), part.drop_columns("key")
+
+
 def metadata(file: SourceFile, data: pa.Buffer | None = None) -> pq.FileMetaData:
     """Return a Parquet file's metadata; `data` is its content, if it was read already. Raises ArchiveError."""
     try:
@@ -222,6 +262,15 @@ def _parquet(
             if file.refused:
                 table = whole.filter(~np.isin(whole[OFFSET].to_numpy(), list(file.refused))).drop_columns(OFFSET)
             yield Part(row, decode_dictionaries(table, texts, known, file.place, file.size) if texts else table)
+
+
+def _parquet_columns(file: SourceFile, names: Sequence[str]) -> pa.Table:
+    with file.opened() as opened:
+        if file.mirror:
+            found = footer(opened, file.size)
+            opened.fetch([span for group in range(found.num_row_groups) for span in group_spans(found, group, names)])
+        with pa.OSFile(str(opened.path)) as content:
+            return read_parquet(content, file.place, list(names))
 
 
 def _validate(texts: pa.Table | pa.ChunkedArray) -> None:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from heapq import heappop, heappush
 from pathlib import Path
+from typing import TYPE_CHECKING, cast
 
 import pyarrow as pa
 import pyarrow.json as pa_json
@@ -23,6 +24,9 @@ from quorum.connectors.store.cache import Mirror
 from quorum.connectors.store.protocol import S3_PREFIX, FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError
 
+if TYPE_CHECKING:
+    from quorum.connectors.store.s3 import S3Store
+
 LAKE = "raw"
 """Folder of a lake that has the layout of an archive."""
 LISTERS = 8
@@ -35,6 +39,13 @@ class Root:
     def __init__(self, place: Place) -> None:
         """Reads nothing yet."""
         self.place = place
+
+    @classmethod
+    def of_store(cls, store: Store) -> Root:
+        """Return the root of a store that is open already. Its folder need not exist yet."""
+        root = cls(store.where)
+        root.opened = store, Path(store.where) if isinstance(store, FolderStore) else Mirror(cast("S3Store", store))
+        return root
 
     @cached_property
     def opened(self) -> tuple[Store, Path | Mirror]:
@@ -70,6 +81,22 @@ def find_files(root: Place | Root, start_ns: int, end_ns: int, only: Collection[
     found = [file if (file.lo, file.hi) != ALWAYS else _measured(file) for file in found]
     found = [file for file in found if file.lo < end_ns and file.hi > start_ns]
     return sorted(found, key=lambda file: (file.lo, file.name))
+
+
+def archive_files(store: Store) -> list[SourceFile]:
+    """List all files of an archive or a lake by kind, source and time, without opening any.
+
+    Raises ArchiveError if there are none.
+    """
+    found = _of_store(Root.of_store(store), ALWAYS, ())
+    if not found:
+        raise ArchiveError(f"{store.where}: contains no data; add some with `quorum import` or `quorum data download`")
+    return sorted(found, key=lambda file: (file.kind, file.source, file.name))
+
+
+def folder_files(root: Root, folder: str) -> list[SourceFile]:
+    """List the files that are now below a folder of an archive, such as `bars/year=2024`, by name."""
+    return sorted(_of_folder(*root.opened, "", ALWAYS, folder), key=lambda file: file.name)
 
 
 def lake_files(root: Place | Root, folder: str, start_ns: int, end_ns: int) -> list[SourceFile]:
@@ -122,18 +149,21 @@ def _of_store(root: Root, period: Times, only: Collection[str]) -> list[SourceFi
     held = set(store.level(base)[0]) if base else set(names)
     available = [topic for topic in topics if topic in held]
     if not available:
-        raise ArchiveError(f"{store.where}: not an archive: it has none of the folders {', '.join(topics)}")
+        raise ArchiveError(
+            f"{store.where}: not an archive: it has none of the folders {', '.join(topics)};"
+            " create one with `quorum import` or `quorum data download`"
+        )
     available = [topic for topic in available if topic in only or not only]
-    found = partial(_of_topic, store, files, base, period)
+    found = partial(_of_folder, store, files, base, period)
     if isinstance(files, Path):
         return [file for topic in available for file in found(topic)]
     with ThreadPoolExecutor(LISTERS) as pool:
         return [file for of_topic in pool.map(found, available) for file in of_topic]
 
 
-def _of_topic(store: Store, files: Path | Mirror, base: str, period: Times, topic: str) -> list[SourceFile]:
+def _of_folder(store: Store, files: Path | Mirror, base: str, period: Times, folder: str) -> list[SourceFile]:
     found = []
-    for listed, bounds in walk(store, f"{base}{topic}/", ALWAYS, period):
+    for listed, bounds in walk(store, f"{base}{folder}/", ALWAYS, period):
         name = listed.key.removeprefix(base)
         kind = _kind_by_name(f"{store.where}/{listed.key}", name)
         found.append(_source(store, files, listed, name, kind, bounds))

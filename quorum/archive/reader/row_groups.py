@@ -109,12 +109,14 @@ def footer(opened: Opened, size: int) -> pq.FileMetaData:
 
 def spans(metadata: pq.FileMetaData, names: Sequence[str], row_filter: RowFilter) -> list[list[tuple[int, int]]]:
     """Return the byte ranges of the columns `names` in each row group that may contain wanted rows."""
-    found = []
-    for group in groups(metadata, row_filter):
-        row_group = metadata.row_group(group.place)
-        columns = [row_group.column(place) for place in range(row_group.num_columns)]
-        found.append([_range(column) for column in columns if column.path_in_schema.partition(".")[0] in names])
-    return found
+    return [group_spans(metadata, group.place, names) for group in groups(metadata, row_filter)]
+
+
+def group_spans(metadata: pq.FileMetaData, group: int, names: Sequence[str]) -> list[tuple[int, int]]:
+    """Return the byte ranges of the columns `names` in one row group."""
+    row_group = metadata.row_group(group)
+    columns = [row_group.column(place) for place in range(row_group.num_columns)]
+    return [_range(column) for column in columns if column.path_in_schema.partition(".")[0] in names]
 
 
 def _range(column: pq.ColumnChunkMetaData) -> tuple[int, int]:

@@ -38,7 +38,7 @@ def check(
       quorum data check s3://lake/archive --strict --json
     """
     from quorum.archive.inspection.data_faults import check_archive
-    from quorum.archive.listing import archive_files
+    from quorum.archive.reader.locate import archive_files
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
 

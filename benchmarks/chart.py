@@ -1,8 +1,8 @@
 """Time the page of a run, from the start of `quorum serve`: `python -m benchmarks.chart [RUN...]`.
 
-Without runs, it replays an RSI rule on the real minutes of 2018, and five years of 500 invented stocks. The targets are
-1.5 s for the first chart and 100 ms for a click. Beside the wall time is the processor time of the server and of the
-page's thread, which a busy machine changes less. It needs Chromium and Linux.
+Without runs, it replays an RSI rule on the real minutes of 2018, and five years of 500 invented stocks. The target is
+100 ms for a click. Beside the wall time is the processor time of the server and of the page's thread, which a busy
+machine changes less. It needs Chromium and Linux.
 """
 
 from __future__ import annotations
@@ -91,9 +91,8 @@ def _steps(page: Page, run: Path, rounds: int) -> Iterator[tuple[str, tuple[floa
             url = next(found[0] for line in server.stdout or () if (found := re.search(r"http://[\d.]+:\d+", line)))
             yield "the server listens", tuple(used())
             page.goto(f"{url}/#/book")
-            for name, selector in (("first chart", "canvas"), ("slider and trades", ".beside")):
-                page.wait_for_selector(selector, state="attached")
-                yield name, tuple(used())
+            page.wait_for_selector("canvas", state="attached")
+            yield "first chart", tuple(used())
             wait_until_drawn(page)
             yield "indicators", tuple(used())
             for n in range(rounds):

@@ -135,7 +135,7 @@ class Run:
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
         tally = Tally(RunDir(out, is_trusted=True), self.book)
-        prices = PriceSampler(self.book, has_candles=settings.report and settings.log != "none")
+        prices = PriceSampler(self.book)
         log = open_log(out, settings.log, tally.watch.apply)
         if not isinstance(log, NoLog):
             log.follow = tally.follow
@@ -170,12 +170,12 @@ class Run:
             )
             write_summary(summary, out)
             return summary
-        sampled, candles = prices.write(out / "prices.parquet"), prices.candles()
+        sampled = prices.write(out / "prices.parquet")
         del prices
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
-        return finish(out, facts, report=settings.report, written=log, tally=tally, prices=sampled, candles=candles)
+        return finish(out, facts, report=settings.report, written=log, tally=tally, prices=sampled)
 
     def _clock_s(self) -> float:
         """Return the time on a clock that stands still while kernels compile."""

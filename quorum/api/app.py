@@ -22,7 +22,7 @@ from quorum.api.shared_results import Feed
 from quorum.runtime.garbage_collection import freeze, gc_paused
 
 FIRST = login, web, overview
-"""What the list of runs and the first chart need. Each module's `router` has its own prefix, such as /api/v1."""
+"""What the list of runs needs. Each module's `router` has its own prefix, such as /api/v1."""
 LATER = (
     "reference.openapi",
     *(f"routes.{name}" for name in "books charts inbox predictions commands events trading whatif runs work".split()),

@@ -173,10 +173,6 @@ class Sources:
             self.revision = token_hex(8)
         self._loaded.pop(id, None)
 
-    def is_loaded(self, id: str) -> bool:
-        """Return whether a run's log has been read."""
-        return id in self._loaded and self._loaded[id][1].done()
-
     async def open(self, id: str) -> Timeline:
         """Return a book's timeline. A run that was replaced since it was loaded is read again. Raises QuorumError."""
         from quorum.reports.timeline.run_loader import read_timeline  # noqa: PLC0415 - the first page does without

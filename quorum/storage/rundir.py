@@ -46,10 +46,10 @@ SUMMARY = "summary.json"
 FAILED = "failed"
 """Subfolder for the log of a failed run, if the folder already has a completed run."""
 TRIPS, WEIGHTS = "round_trips.csv", "weights.csv"
-REPORT, PREVIEW = "report.html", "preview.json"
+REPORT = "report.html"
 EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
-FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, PREVIEW, EARNINGS)
+FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
 """Files that are computed from a completed run."""
 
 _TYPE = b'{"type":"'

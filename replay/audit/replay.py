@@ -40,12 +40,10 @@ from quorum.schemas.events.operations import failure_of
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replay_inputs import Replayed, WarmUp
-from quorum.storage.rundir import BOOK, EARNINGS, PREVIEW, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
+from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
-OPTIONAL = (REPORT, PREVIEW)
-"""Files that are checked if they exist: the report can be turned off."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
 IF_ANY = ("refused", "has_session", "unmodeled")
 """Facts that a summary leaves out if they are empty, in its order."""
@@ -80,7 +78,7 @@ class Stated(msgspec.Struct, kw_only=True):
         """
         path = run_dir / SUMMARY
         if not path.is_file():
-            left = [name for name in (*MADE, WEIGHTS, *OPTIONAL) if (run_dir / name).exists()]
+            left = [name for name in (*MADE, WEIGHTS, REPORT) if (run_dir / name).exists()]
             if left:
                 raise DivergedError(f"{path}: missing, so {', '.join(left)} cannot be verified")
             return None
@@ -95,7 +93,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
 
     `facts` are the arguments of `reports.pages.outputs.finish`.
     """
-    made = (*MADE, *(name for name in OPTIONAL if (run_dir / name).is_file()))
+    made: tuple[str, ...] = (*MADE, REPORT) if (run_dir / REPORT).is_file() else MADE
     with TemporaryDirectory(prefix="quorum-audit-") as folder:
         again = Path(folder)
         shutil.copyfile(run_dir / BOOK, again / BOOK)
@@ -104,7 +102,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         except OSError:  # on Windows, links need a privilege
             shutil.copytree(run_dir / "log", again / "log")
         prices.write(again / "prices.parquet")
-        summary = finish(again, facts, report=REPORT in made, candles=prices.candles())
+        summary = finish(again, facts, report=REPORT in made)
         if REPORT in made and (run_dir / EARNINGS).is_file():
             page = again / REPORT
             page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
@@ -114,7 +112,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")
             difference = _difference(run_dir / name, again / name)
             if difference:
-                advice = _OTHER_VERSION if name in OPTIONAL else ""
+                advice = _OTHER_VERSION if name == REPORT else ""
                 raise DivergedError(f"{run_dir / name} does not match the log: {difference}{advice}")
     return made
 
@@ -174,7 +172,7 @@ class Repeated:
         self._engine = Backtest(
             book, data, self._gateway, sink=self._log, runtime=runtime, predictor=lambda _: predictor
         )
-        self._prices = PriceSampler(book, has_candles=True)
+        self._prices = PriceSampler(book)
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
         """Number of market events before the last journal entry; all of them if the run has a summary."""

@@ -7,18 +7,15 @@ import json
 import math
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
 
 import numpy as np
 import pytest
-from msgspec import convert
 from msgspec.structs import replace
 
 from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.reports.candles import candle_of
-from quorum.reports.pages import preview
 from quorum.reports.pages.chart import Chart, extremes
 from quorum.reports.timeline.run_loader import read_timeline
 from quorum.reports.timeline.timeline import Timeline
@@ -173,30 +170,3 @@ def test_extremes_cover_each_row_once_and_repeat_the_last_in_a_gap() -> None:
 def test_a_book_that_has_seen_no_price_has_an_empty_chart(run: Path) -> None:
     chart = drawn(Timeline(RunDir(run).book()))
     assert (chart.candles.close, chart.lines, chart.markers) == ([], [], [])
-
-
-def previewed(folder: Path, **changes: Any) -> tuple[Chart, Chart]:
-    """Replay a book, and return the chart of its preview and that of its log."""
-    book, out = write_book(folder, [BTC], strategy={"rule": "rsi_reversion"}, **changes), folder / "long"
-    with patch.multiple(preview, LONG_LOG=1, CANDLES=30):
-        assert quorum("replay", book, "--out", out, "--force").code == 0
-        assert quorum("audit", out).code == 0
-        data = json.loads((out / "preview.json").read_bytes())
-        (out / "preview.json").write_text("{")
-        assert "preview.json does not match" in quorum("audit", out).err
-    timeline = read_timeline(out)
-    return convert(data["chart"], Chart), chart_of(timeline, BTC, *timeline.priced, 30)
-
-
-def test_the_preview_equals_the_chart_of_the_log_across_a_split(folder: Path) -> None:
-    early, late = previewed(folder)
-    assert (early.candles, early.markers, early.view) == (late.candles, late.markers, late.view)
-    with serving(folder / "long") as server:
-        assert server.client().get("/api/v1/books/run:long/preview").json() is None, "it has been damaged"
-
-
-@pytest.mark.parametrize("bar_s", [300, 900])
-def test_the_preview_joins_short_bars_as_the_chart_does(tmp_path: Path, bar_s: int) -> None:
-    import_bars(tmp_path, BTC, (str(1_709_251_200 + 300 * n) for n in range(240) if n % 17 != 2), (2 * CLOSES)[:226])
-    early, late = previewed(tmp_path, features={"bar_s": bar_s}, mark_every_min=60)
-    assert (early.interval_s, early.candles) == (3_600, late.candles)

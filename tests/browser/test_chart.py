@@ -8,22 +8,17 @@ import math
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from threading import Event
 
 import pytest
 from playwright.sync_api import Page, expect
 
 from quorum.display.formats import number
-from quorum.reports.pages import preview
 from quorum.reports.pages.outputs import finish
-from quorum.reports.timeline import run_loader
-from quorum.reports.timeline.run_loader import read_timeline
 from quorum.storage.study import Study, StudyRow
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, summary_of, write_book
-from tests.patience import PATIENCE_S
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.tiers import sized
 
@@ -93,26 +88,6 @@ def test_arrows_stay_on_their_bars_whatever_was_drawn_before(tab: Page, toy: Ser
     assert_arrows(tab, 20, 96)
     visit(tab, "book", instrument=IDS[1])
     assert_arrows(tab, 25, BARS)
-
-
-def test_a_long_run_shows_candles_and_fills_before_its_log_is_read(
-    tab: Page, toy: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    may_read = Event()
-    monkeypatch.setattr(preview, "LONG_LOG", BARS)
-    assert (
-        quorum("replay", *Path(str(toy.sources.all()[0].folder)).parent.glob("*.yaml"), "--out", tmp_path / "run").code
-        == 0
-    )
-    monkeypatch.setattr(run_loader, "read_timeline", lambda folder: may_read.wait(PATIENCE_S) and read_timeline(folder))
-    with serving(tmp_path / "run") as server:
-        server.log_in(tab)
-        tab.get_by_role("link", name="Timeline").click()
-        expect(tab.locator("main")).to_contain_text(re.compile("Reading the log.*Volume.*Equity at the last mark"))
-        assert tab.evaluate(PATCHES, "long") == pytest.approx([n / BARS for n in range(11, BARS, 48)], abs=0.015)
-        may_read.set()
-        assert_arrows(tab, 20, BARS)
-        tab.goto("about:blank")
 
 
 def test_an_old_headline_stretches_neither_the_period_nor_the_coverage(tab: Page, toy: Server) -> None:

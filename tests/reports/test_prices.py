@@ -49,15 +49,13 @@ def test_price_samples_match_the_prices_seen_by_the_agents(
     path: Path, market: Market, every_min: int, seed: int
 ) -> None:
     random, book, frame = Random(seed), market.book(mark_every_min=every_min), market.frame()
-    sampler, whole = (PriceSampler(book, has_candles=True) for _ in range(2))
+    sampler = PriceSampler(book)
     lo = 0
     while lo < len(frame):
         hi = min(len(frame), lo + random.choice([1, 2, 7, 40, 1000]))
         sampler.process(frame.cut(lo, hi), hi)
         lo = hi
     np.testing.assert_equal([*sampler.write(path).items()], [*RunDir(path.parent).prices().items()])
-    whole.process(frame, len(frame))
-    assert sampler.candles().rows.tolist() == whole.candles().rows.tolist()
     every_ns = every_min * NS_PER_MIN
     rows = pq.read_table(path).to_pylist()
     samples = {(row["instrument"], (row["time"] - 1) // every_ns): (row["time"], row["price"]) for row in rows}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from contextlib import suppress
 from typing import Annotated
 
 import msgspec
@@ -16,12 +15,8 @@ from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
 from quorum.api.served_books import RunSummary, Source, Sources, StudySummary
 from quorum.api.shared_results import Feed
 from quorum.reports.state import BookState, State
-from quorum.schemas.codec import UNREADABLE
-from quorum.schemas.errors import ArchiveError
-from quorum.storage.rundir import PREVIEW, RunDir
 
 router = APIRouter(prefix="/api/v1", tags=["books"])
-MAX_PREVIEW_BYTES = 2 << 20
 COALESCE_S = 0.05
 HEARTBEAT_S = 15.0
 """Proxies close a connection that is silent for a minute."""
@@ -100,15 +95,6 @@ async def list_books(sources: Served, known: str = "") -> Json:
     ]
     problems = _problems(sources, {each.state.book for each in live})
     return OrderedJson(Books(live, runs, studies, sources.revision, sources.workspace is not None, problems))
-
-
-@router.get("/books/{book}/preview", include_in_schema=False)
-async def get_preview(book: str, sources: Served) -> Json:
-    """Return a run's `preview.json`, or null if it has none or its log has been read."""
-    if (folder := sources.find(book).folder) and not sources.is_loaded(book):
-        with suppress(ArchiveError, OSError, *UNREADABLE), (RunDir(folder).root / PREVIEW).open("rb") as file:
-            return Json(msgspec.json.decode(file.read(MAX_PREVIEW_BYTES)))
-    return Json(None)
 
 
 class EventStream(StreamingResponse):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from itertools import chain
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -15,13 +15,12 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.bars import BAR_POLL_NS, Forming, build_bar, forming_of, price_of, store_forming
 from quorum.agents.common.frame import BAR, Columns, Floats, Frame, Ints
-from quorum.agents.common.kernels import in_place, inlined
+from quorum.agents.common.kernels import in_place
 from quorum.agents.common.periods import Periods, bar_periods, rows_of
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.expiry import spread_grids
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.schemas.zones import HOUR_S
 from quorum.storage.rundir import Prices
 from quorum.storage.spool import Column
 
@@ -31,15 +30,6 @@ Intervals = tuple[int, Ints]
 """Time between marks, and the further times at which an interval ends, in order. The last is never reached."""
 Samples = tuple[np.ndarray, Ints, Floats]
 """Instrument, time and price of each sample."""
-
-
-class FirstCandles(NamedTuple):
-    """The closed bars of a book's first instrument, joined into hours if they fit."""
-
-    interval_s: int
-    """0 if none are kept."""
-    rows: Floats
-    """Open, high, low, close and volume; when the first bar opened, in s; and when it was observed, in ns."""
 
 
 def price_times(frame: Frame) -> Ints:
@@ -54,7 +44,7 @@ def price_times(frame: Frame) -> Ints:
 class PriceSampler:
     """Collects price samples frame by frame, in temporary files."""
 
-    def __init__(self, book: Book, *, has_candles: bool = False) -> None:
+    def __init__(self, book: Book) -> None:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
         grids, rolls = spread_grids(book.features.bar_s * NS_PER_S), (x for x in book.instruments if x.roll_to)
@@ -62,9 +52,6 @@ class PriceSampler:
         self._intervals: Intervals = book.mark_every_min * NS_PER_MIN, np.array([*sorted(cuts), NEVER], np.int64)
         self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
         self._samples = [Column[Any](typecode) for typecode in "hqd"]
-        self._candle_s = has_candles * (self._bar_s if HOUR_S % self._bar_s else HOUR_S)
-        self._candles, self._growing = Column[float]("d"), np.zeros(7)
-        """The first candle is a placeholder."""
         self._rows = 0
         count = len(self._instruments)
         bars = np.zeros((count, len(Forming._fields)))
@@ -75,12 +62,8 @@ class PriceSampler:
         rows, self._rows = total_rows - self._rows, total_rows
         instruments, times, prices = np.empty(rows, np.int64), np.empty(rows, np.int64), np.empty(rows)
         samples = instruments, times, prices
-        candles = FirstCandles(self._candle_s, np.empty((rows + 2 if self._candle_s else 1, 7)))
-        candles.rows[0] = self._growing
         columns = frame.columns._replace(observed_at=price_times(frame))
-        found, last = sample(columns, rows, self._intervals, self._bar_s, self._periods, self._state, samples, candles)
-        self._candles.extend(candles.rows[:last].tobytes())
-        self._growing[:] = candles.rows[last]
+        found = sample(columns, rows, self._intervals, self._bar_s, self._periods, self._state, samples)
         kept = instruments[:found].astype(np.int16).tobytes(), times[:found].tobytes(), prices[:found].tobytes()
         for column, values in zip(self._samples, kept, strict=True):
             column.extend(values)
@@ -97,10 +80,6 @@ class PriceSampler:
             _distribute(part, starts, stops, times, prices)
         spans = zip(self._instruments, starts, stops, strict=True)
         return {name: (times[lo:hi], prices[lo:hi]) for name, lo, hi in spans}
-
-    def candles(self) -> FirstCandles:
-        """Return the candles so far."""
-        return FirstCandles(self._candle_s, np.append(self._candles.whole(), self._growing).reshape(-1, 7)[1:])
 
     def write(self, path: Path) -> Prices:
         """Write the samples as Parquet: instrument, time (ns), price. Return what `RunDir.prices` would read."""
@@ -126,38 +105,18 @@ def _distribute(samples: Samples, starts: Ints, stops: Ints, times: Ints, prices
             times[row], prices[row], stops[k] = at[i], price[i], row + 1
 
 
-@inlined
-def _join(rows: Floats, last: int, interval_s: int, bar: Forming, observed_at: int) -> int:
-    """Add a bar to the candle in row `last`, or begin the next one with it. Return the row."""
-    if int(bar.time) // interval_s > int(rows[last, 5]) // interval_s:
-        last += 1
-        rows[last, 0], rows[last, 1], rows[last, 2], rows[last, 4] = bar.open, bar.high, bar.low, 0.0
-        rows[last, 5], rows[last, 6] = bar.time, observed_at
-    rows[last, 1], rows[last, 2] = max(rows[last, 1], bar.high), min(rows[last, 2], bar.low)
-    rows[last, 3], rows[last, 4] = bar.close, rows[last, 4] + bar.volume
-    return last
-
-
 @in_place
 def sample(
-    frame: Columns,
-    rows: int,
-    intervals: Intervals,
-    bar_s: int,
-    periods: Periods,
-    state: State,
-    samples: Samples,
-    candles: FirstCandles,
-) -> tuple[int, int]:
+    frame: Columns, rows: int, intervals: Intervals, bar_s: int, periods: Periods, state: State, samples: Samples
+) -> int:
     """Sample the first price of each instrument, and the last of each interval that ends within the first `rows` rows.
 
-    Returns the number of samples, and the last row of `candles`. As for the agents, a mark sees the prices of its
-    moment, and a late bar sets none.
+    Returns the number of samples. As for the agents, a mark sees the prices of its moment, and a late bar sets none.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
     ends, times, prices, bars = state
     sampled, sampled_times, sampled_prices = samples
-    (every, cuts), (candle_s, joined), found, last = intervals, candles, 0, 0
+    (every, cuts), found = intervals, 0
     for i in range(rows):
         k, now, price = instrument[i], max(observed_at[i], times[instrument[i]]), price_of(kind[i], values, i)
         if now > ends[k]:
@@ -167,14 +126,9 @@ def sample(
             ends[k], found = min((now + every - 1) // every * every, cut), found + 1
         sessions = periods.sessions[rows_of(periods, k)]
         before = forming_of(bars[k])
-        latest, is_over, is_new = build_bar(before, kind[i], number[i], occurred_at[i], values, i, bar_s, sessions)
-        if candle_s and k == 0:
-            if is_over:
-                last = _join(joined, last, candle_s, before, times[k])
-            if is_new:
-                last = _join(joined, last, candle_s, latest, now)
+        latest, _, is_new = build_bar(before, kind[i], number[i], occurred_at[i], values, i, bar_s, sessions)
         store_forming(bars[k], latest)
         times[k] = now
         if is_new or kind[i] != BAR or values[i, 5] != bar_s * NS_PER_S:
             prices[k] = price
-    return found, last
+    return found

@@ -15,10 +15,8 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
-from quorum.reports.measures.price_samples import FirstCandles
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.attribution import Parts
-from quorum.reports.pages.preview import write_preview
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
 from quorum.reports.pages.run_report import write_report
 from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, numbered_trades, write_csv
@@ -36,7 +34,6 @@ def finish(
     written: FileLog | None = None,
     tally: Tally | None = None,
     prices: Prices | None = None,
-    candles: FirstCandles | None = None,
 ) -> Summary:
     """Write the outputs of a run and return its summary.
 
@@ -56,8 +53,6 @@ def finish(
         write_summary(results.summary, run_dir)
         if report:
             write_report(results, rebalances, parts.attribution(), run_dir / "report.html")
-        if candles and candles.interval_s:
-            write_preview(results, candles)
     return results.summary
 
 

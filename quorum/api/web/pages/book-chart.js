@@ -19,17 +19,17 @@ const started = new Map();
  * Return whether the server has done slow work that it only does once. If it takes long, the page goes on without it,
  * and is drawn again afterwards. A failure counts as done: the request that follows reports it.
  */
-export function isReady(key, work, patienceMs = PATIENCE_MS) {
+function isReady(key, work) {
   if (!started.has(key)) {
     const done = work().catch(() => {}).then(() => Boolean(started.set(key, true)));
-    const soon = Promise.race([done, new Promise((resolve) => setTimeout(resolve, patienceMs, false))]);
+    const soon = Promise.race([done, new Promise((resolve) => setTimeout(resolve, PATIENCE_MS, false))]);
     started.set(key, soon);
     soon.then((isDone) => isDone || done.then(refresh));
   }
   return started.get(key);
 }
 
-export const pending = (text) => h("b", { "aria-busy": "true" }, text);
+const pending = (text) => h("b", { "aria-busy": "true" }, text);
 
 /** Return the cards of the chart, the chosen trade and the tables, and the instrument that is shown. */
 export async function tradingCards(route, { state, first_at, last_at }, isPast) {

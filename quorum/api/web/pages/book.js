@@ -11,26 +11,23 @@ import {
   bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, lockNotes, moneyBadge, statusBadge,
 } from "../parts/glance.js";
 import { resultCards, resultTiles } from "../parts/results.js";
-import { tradingChart, viewOf } from "../parts/trading-chart.js";
-import { isReady, pending, tradingCards } from "./book-chart.js";
+import { tradingCards } from "./book-chart.js";
 import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
 
 const GROUPS = ["decisions", "orders", "votes", "texts", "all"].map((group) => [group, format.words(group)]);
 const LISTED = 12;
-const PAINT_MS = 200; // a preview is painted before the server competes for the processor
 const FEW_INSTRUMENTS = 4;
 
 export async function bookPage(route) {
   const { book, group = "decisions" } = route;
   if (!book) return heading("Timeline", "No book is running.");
   const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
-  const once = (what) => !isLive(book) && recent(bookPath(book, what), {}, Infinity);
-  const preview = await once("preview");
-  const readLog = () => new Promise((resolve) => setTimeout(resolve, PAINT_MS)).then(() => read("state"));
-  if (preview && !await isReady(`log ${book}`, readLog, 0)) return previewOf(route, preview);
   // A run's moment is known in advance, so all that belongs to it is requested at once.
-  const [results, known] = await Promise.all([once("figures"), read("state", { seq: isLive(book) ? route.seq : null })]);
+  const [results, known] = await Promise.all([
+    !isLive(book) && recent(bookPath(book, "figures"), {}, Infinity),
+    read("state", { seq: isLive(book) ? route.seq : null }),
+  ]);
   const { health, first_seq, last_seq, state: { instruments } } = known;
   const seq = Math.min(Math.max(route.seq || last_seq, first_seq), last_seq);
   const isPast = route.seq !== undefined && (health !== null || seq < last_seq);
@@ -77,16 +74,6 @@ export async function bookPage(route) {
       h("div.part", logCard(entries, group, moment)),
     ),
     results && part("results", [results], () => resultCards(results)),
-  ];
-}
-
-/** Show what quorum/reports/pages/preview.py has written. A view that is chosen here stays once the log has been read. */
-function previewOf(route, { figures: results, chart: data }) {
-  const [{ book, instrument = data.instrument }, period] = [route, data.view];
-  return [
-    heading([name(bookName(book)), badge("run")], pending("Reading the log…")), caveats(results.caveats), resultTiles(results),
-    instrument === data.instrument &&
-      tradingChart({ data, view: viewOf(route, ...period, period[1]) ?? period, period, instruments: [] }),
   ];
 }
 

@@ -48,7 +48,7 @@ export function viewOf({ from, to, span }, first, at, last) {
 }
 
 /** Build the card. `onpick(time, item)` receives the clicks that choose no trade. `period` is all that there is. */
-export function tradingChart({ data, view = data.view, period, instruments, trades = [], cursor, onpick, note }) {
+export function tradingChart({ data, view = data.view, period, instruments, trades, cursor, onpick, note }) {
   const { from, span = "all", hide = "", scale, trade } = current();
   const { instrument, interval_s, candles, markers, boxes, lines, equity, crowded } = data;
   const hidden = hide.split(".").filter(Boolean);

@@ -131,3 +131,4 @@ nav:
           - decisions/0021-an-embedded-log.md
           - decisions/0022-a-what-if-starts-at-the-beginning.md
           - decisions/0023-one-of-each.md
+          - decisions/0024-alerts-through-apprise.md

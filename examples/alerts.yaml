@@ -4,11 +4,9 @@
 # Deliver alerts: quorum ops worker alerts examples/alerts.yaml
 
 channels:
-  team: {kind: slack, url_env: QUORUM_ALERT_SLACK_URL}
-  # pager: {kind: pagerduty, key_env: QUORUM_ALERT_PAGERDUTY_KEY, region: us}
-  # phone: {kind: telegram, token_env: QUORUM_ALERT_TELEGRAM_TOKEN, chat: 123456789}
-  # club: {kind: discord, url_env: QUORUM_ALERT_DISCORD_URL}
-  # mail: {kind: email, url_env: QUORUM_ALERT_SMTP_URL, sender: quorum@example.com, to: [ann@example.com]}
+  team: {kind: apprise, url_env: QUORUM_ALERT_SLACK_URL}         # https://hooks.slack.com/services/...
+  # pager: {kind: apprise, url_env: QUORUM_ALERT_PAGERDUTY_URL}  # pagerduty://INTEGRATION_KEY@API_KEY
+  # phone: {kind: apprise, url_env: QUORUM_ALERT_TELEGRAM_URL}   # tgram://BOT_TOKEN/CHAT_ID, or any other Apprise URL
   # aws: {kind: sns, topic: "arn:aws:sns:eu-west-1:123456789012:quorum-alerts"}
   # mine: {kind: webhook, url_env: QUORUM_ALERT_WEBHOOK_URL, secret_env: QUORUM_ALERT_WEBHOOK_SECRET}
 

@@ -38,6 +38,9 @@ _DEFUSED = (
     (re.compile(r"(?<![A-Za-z0-9])@(?=[\w&!])|@(?=everyone|here|channel)"), "[@]"),
 )
 """What apps turn into links or mentions: schemes, host names, IP addresses and `@name`, but not `BTC/USD@binance`."""
+_MARKUP = re.compile(r"[`*\\]|<(?![\s=])|(?<=\])\(|~(?=~)|\|(?=\|)|(?<![^\W_])_|_(?![^\W_])|^-?#|^>")
+"""What starts formatting in a chat, but not `max_loss_pct` or `1 < 2`."""
+_LOOK_ALIKES = str.maketrans("`*\\<>(~|_#", "'\u2217\u2216\u2039\u203a\uff08\u223c\u00a6\uff3f\uff03")
 
 
 class Message(NamedTuple):
@@ -69,6 +72,11 @@ def message_of(notice: NoticeQueued, now: int, link: str = "", *, is_repeat: boo
     if is_repeat:
         lines.append(REPEAT)
     return Message(notice, f"[{label}] {defused(notice.book)[:64] or 'Quorum'}: {headline}", "\n".join(lines), link)
+
+
+def without_markup(text: str) -> str:
+    """Return a text with look-alikes in place of markup. Backslashes would show in services that format nothing."""
+    return _MARKUP.sub(lambda found: found[0].translate(_LOOK_ALIKES), text)
 
 
 def defused(text: str) -> str:

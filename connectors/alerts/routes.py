@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from datetime import datetime
 from pathlib import Path
-from typing import Annotated, Literal, get_args
+from typing import Annotated, get_args
 
 import msgspec
 from msgspec import Meta
@@ -25,7 +25,6 @@ from quorum.schemas.zones import zone_of
 
 Variable = Annotated[str, Meta(pattern=r"^QUORUM_ALERT_[A-Z0-9_]{1,100}\Z")]
 ChannelName = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,39}\Z")]
-Address = Annotated[str, Meta(pattern=r"^[\w.+-]+@[\w.-]+\Z")]
 _SPAN = re.compile(r"((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)")
 _RANK = {severity: rank for rank, severity in enumerate(get_args(Severity))}
 
@@ -34,38 +33,10 @@ class ChannelSettings(Section, frozen=True, kw_only=True, tag_field="kind"):
     """A place where people read alerts."""
 
 
-class Email(ChannelSettings, frozen=True, kw_only=True, tag="email"):
-    """E-mail through the server `smtp://USER:PASSWORD@HOST:PORT` (STARTTLS) or `smtps://...`."""
+class Apprise(ChannelSettings, frozen=True, kw_only=True, tag="apprise"):
+    """Any service that has an Apprise URL, such as Slack, Telegram, PagerDuty or a mail server."""
 
     url_env: Variable
-    sender: Address
-    to: Annotated[tuple[Address, ...], Meta(min_length=1)]
-
-
-class Slack(ChannelSettings, frozen=True, kw_only=True, tag="slack"):
-    """An incoming webhook of Slack."""
-
-    url_env: Variable
-
-
-class Discord(ChannelSettings, frozen=True, kw_only=True, tag="discord"):
-    """A webhook of a Discord channel."""
-
-    url_env: Variable
-
-
-class Telegram(ChannelSettings, frozen=True, kw_only=True, tag="telegram"):
-    """A chat that a Telegram bot writes to."""
-
-    token_env: Variable
-    chat: int | str
-
-
-class PagerDuty(ChannelSettings, frozen=True, kw_only=True, tag="pagerduty"):
-    """A service with an Events API v2 integration."""
-
-    key_env: Variable
-    region: Literal["us", "eu"] = "us"
 
 
 class Sns(ChannelSettings, frozen=True, kw_only=True, tag="sns"):
@@ -81,7 +52,7 @@ class Webhook(ChannelSettings, frozen=True, kw_only=True, tag="webhook"):
     secret_env: Variable | None = None
 
 
-AnyChannel = Email | Slack | Discord | Telegram | PagerDuty | Sns | Webhook
+AnyChannel = Apprise | Sns | Webhook
 
 
 class QuietHours(Section, frozen=True, kw_only=True):

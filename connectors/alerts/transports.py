@@ -1,20 +1,15 @@
-"""Sends bytes over HTTP, SMTP and SNS: one attempt each. Errors never contain an address or a secret."""
+"""Sends bytes over HTTP and SNS: one attempt each. Errors never contain an address or a secret."""
 
 from __future__ import annotations
 
-import smtplib
-import ssl
 import time
 from collections.abc import Callable, Mapping
-from email.message import EmailMessage
 from http.client import HTTPException
-from logging import getLogger
 from typing import Any, ParamSpec
 from urllib.error import HTTPError, URLError
-from urllib.parse import unquote, urlsplit
 from urllib.request import HTTPRedirectHandler, Request, build_opener
 
-from quorum.connectors.keys import Origin, origin_of, secret_in
+from quorum.connectors.keys import origin_of, secret_in
 from quorum.connectors.models import aws
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.provider import CallError
@@ -25,7 +20,6 @@ TIMEOUT_S = 10.0
 """Limit on each read and write."""
 ATTEMPT_S = 30.0
 """Limit on a whole attempt. A server that answers byte by byte never reaches `TIMEOUT_S`."""
-log = getLogger("quorum.alerts")
 P = ParamSpec("P")
 
 
@@ -69,7 +63,7 @@ def url_in(variable: str) -> str:
 
 def request(url: str, body: bytes | None = None, headers: Mapping[str, str] | None = None) -> None:
     """POST JSON, or GET if there is no body. Raises DeliveryError unless the status is 2xx."""
-    usual = {"Content-Type": "application/json", "User-Agent": "quorum"}  # Discord refuses urllib's own name
+    usual = {"Content-Type": "application/json", "User-Agent": "quorum"}  # some firewalls refuse urllib's own name
     try:
         build_opener(_NoRedirect).open(Request(url, body, {**usual, **(headers or {})}), timeout=TIMEOUT_S).close()  # noqa: S310 - see `url_in`
     except HTTPError as error:
@@ -80,45 +74,6 @@ def request(url: str, body: bytes | None = None, headers: Mapping[str, str] | No
         raise _broken(error.reason if isinstance(error, URLError) else error) from None
     except ValueError:
         raise DeliveryError("the address is not valid") from None
-
-
-class MailServer:
-    """An SMTP server. Unless it is on this machine, it must offer TLS with a valid certificate."""
-
-    def __init__(self, variable: str) -> None:
-        """Raises SecretError unless the variable contains the server's address."""
-        try:
-            self._url = url = urlsplit(secret_in(variable))
-            self._host, self._port = url.hostname or "", url.port or {"smtp": 587, "smtps": 465}[url.scheme]
-        except (ValueError, KeyError):
-            self._host = ""
-        if not self._host or url.scheme not in ("smtp", "smtps"):
-            raise SecretError(f"{variable} must have the form smtp://USER:PASSWORD@HOST:PORT, or smtps://...")
-
-    def send(self, mail: EmailMessage) -> None:
-        """Hand a mail to the server. Raises DeliveryError unless it accepts it."""
-        url, tls = self._url, ssl.create_default_context()
-        try:
-            if url.scheme == "smtps":
-                server: smtplib.SMTP = smtplib.SMTP_SSL(self._host, self._port, timeout=TIMEOUT_S, context=tls)
-            else:
-                server = smtplib.SMTP(self._host, self._port, timeout=TIMEOUT_S)
-            with server:
-                if url.scheme == "smtp" and not Origin("smtp", self._host, self._port).is_private:
-                    server.starttls(context=tls)
-                if url.username:
-                    server.login(unquote(url.username), unquote(url.password or ""))
-                refused = server.send_message(mail)
-        except smtplib.SMTPResponseException as error:
-            raise DeliveryError(f"the mail server answered with code {error.smtp_code}") from None
-        except smtplib.SMTPNotSupportedError:
-            raise DeliveryError("the mail server offers no STARTTLS, or no login") from None
-        except smtplib.SMTPRecipientsRefused:
-            raise DeliveryError("the mail server refused all recipients") from None
-        except (OSError, UnicodeError) as error:
-            raise _broken(error) from None
-        if refused:  # a retry would send it to the others again
-            log.warning("the mail server refused %s", ", ".join(refused))
 
 
 class SnsTopic:

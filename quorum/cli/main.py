@@ -62,6 +62,7 @@ EXTRAS = {
     "aiokafka": "live",
     "alpaca": "stocks",
     "anthropic": "models",
+    "apprise": "feeds",
     "genai_prices": "models",
     "boto3": "lake",
     "botocore": "lake",

@@ -37,6 +37,7 @@ class _Http(BaseHTTPRequestHandler):
             self.send_header("Retry-After", "7" if status == 429 else "0")
             self.send_header("Location", "/elsewhere")
             self.end_headers()
+            self.wfile.write(b"ok")  # as Slack does
 
     do_GET = do_POST  # noqa: N815
 

@@ -4,25 +4,29 @@ from __future__ import annotations
 
 import html
 import json
+import logging
 import threading
 from base64 import b64encode
 from collections.abc import Iterator
 from datetime import datetime
 from email import message_from_bytes, policy
+from io import StringIO
 from pathlib import Path
 from typing import Any, get_args
+from unittest.mock import patch
 
 import boto3
 import msgspec
 import pytest
 import yaml
+from apprise.plugins import discord, pagerduty, slack, telegram
 
 from quorum.connectors.alerts import channels, transports
-from quorum.connectors.alerts.message import KINDS, Message, defused, message_of
+from quorum.connectors.alerts.message import KINDS, Message, defused, message_of, without_markup
 from quorum.connectors.alerts.routes import AnyChannel, QuietHours, Routes, load_routes
 from quorum.connectors.alerts.transports import DeliveryError
+from quorum.connectors.environment import WITHHELD
 from quorum.connectors.feeds.webhook import SIGNATURE, TIMESTAMP, sign
-from quorum.connectors.keys import Origin
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.streams.alerts.outbox import notice_of
@@ -36,6 +40,7 @@ NOTICE = notice_of("one", "confirmation", "warning", HOSTILE, at=NOW, book="btc"
 MESSAGE = message_of(NOTICE, NOW, LINK)
 URL = "QUORUM_ALERT_URL"
 HOOK: dict[str, Any] = {"kind": "webhook", "url_env": URL}
+APPRISE: dict[str, Any] = {"kind": "apprise", "url_env": URL}
 
 
 @pytest.fixture
@@ -43,13 +48,20 @@ def http(monkeypatch: pytest.MonkeyPatch) -> Iterator[HttpReceiver]:
     with running(HttpReceiver()) as server:
         monkeypatch.setenv(URL, f"{server.url}/s3cret")
         monkeypatch.setenv("QUORUM_ALERT_KEY", "123:s3cret")
-        monkeypatch.setattr(channels, "TELEGRAM", server.url)
-        monkeypatch.setitem(channels.PAGERDUTY, "eu", server.url)
+        monkeypatch.setattr(slack.NotifySlack, "webhook_url", server.url)
+        monkeypatch.setattr(discord.NotifyDiscord, "notify_url", server.url)
+        monkeypatch.setattr(telegram.NotifyTelegram, "notify_url", f"{server.url}/bot")
+        monkeypatch.setitem(pagerduty.PAGERDUTY_API_LOOKUP, "eu", f"{server.url}/v2/enqueue")
         yield server
 
 
 def send(message: Message = MESSAGE, **settings: Any) -> None:
     channels.open_channel(msgspec.convert(settings, AnyChannel))(message)
+
+
+def send_to(url: str, message: Message = MESSAGE) -> None:
+    with patch.dict(WITHHELD, QUORUM_ALERT_WITHHELD=url):
+        send(message, kind="apprise", url_env="QUORUM_ALERT_WITHHELD")
 
 
 def at(time: str) -> int:
@@ -79,6 +91,14 @@ def write(path: Path, **settings: Any) -> Path:
 )
 def test_text_loses_its_links_and_mentions(text: str, shown: str) -> None:
     assert defused(text) == (shown or text)
+
+
+@pytest.mark.parametrize("mark", ["`", "*", "_", "__", "~~", "||", "# ", "-# ", "> ", "<#", "](", "\\"])
+def test_markup_is_replaced_and_ordinary_text_is_not(mark: str) -> None:
+    ordinary = "max_loss_pct: -1 < 2 <= 3 > 0 (order #4, ~5 %)"
+    shown = without_markup(mark + ordinary)
+    assert not shown.startswith(mark)
+    assert shown.endswith(ordinary)
 
 
 def test_a_trade_that_has_lapsed_gets_no_link() -> None:
@@ -115,37 +135,63 @@ def test_the_manual_has_a_complete_file_with_every_kind_of_channel(tmp_path: Pat
 
 
 def test_slack_gets_plain_text_and_only_our_link(http: HttpReceiver) -> None:
-    send(kind="slack", url_env=URL)
-    (body,) = http.bodies("/s3cret")
-    title, text, link = (block["text"] for block in body["blocks"])
-    assert (title["type"], text["type"], link["text"]) == ("plain_text", "plain_text", f"<{LINK}|Confirm or decline>")
-    assert "&lt;!channel&gt;" in text["text"]
-    assert not body["unfurl_links"]
+    send_to("https://hooks.slack.com/services/T1/B1/s3cret")
+    (body,) = http.bodies("/T1/B1/s3cret")
+    (part,) = body["attachments"]
+    assert (body["mrkdwn"], part["title"], json.dumps(body).count("://")) == (False, MESSAGE.title, 1)
+    assert "<" not in part["text"]
+    assert part["text"].endswith(LINK)
 
 
-def test_discord_gets_one_code_block_and_no_mentions(http: HttpReceiver) -> None:
-    send(kind="discord", url_env=URL)
-    (body,) = http.bodies("/s3cret?wait=true")
-    assert body["allowed_mentions"] == {"parse": []}
-    assert body["content"].split("```")[::2] == ["", f"Confirm or decline: <{LINK}>"]
+def test_discord_gets_no_markup_mentions_or_previews(http: HttpReceiver) -> None:
+    send_to("https://discord.com/api/webhooks/123/s3cret")
+    (body,) = http.bodies("/123/s3cret")
+    assert [each for each in ("@everyone", "<", "`", "](") if each in body["content"]] == []
+    assert (body["flags"], body["content"].split()[-1]) == (4, LINK)
 
 
 def test_telegram_gets_escaped_html(http: HttpReceiver) -> None:
-    send(kind="telegram", token_env="QUORUM_ALERT_KEY", chat=-100)
+    send_to("tgram://123:s3cret/-100")
     (body,) = http.bodies("/bot123:s3cret/sendMessage")
-    assert (body["chat_id"], body["text"].count("<a "), body["text"].count("<")) == (-100, 1, 6)
-    assert body["link_preview_options"] == {"is_disabled": True}
+    assert (body["chat_id"], body["text"].count("<"), body["disable_web_page_preview"]) == (-100, 2, True)
+    assert "&gt;&amp;" in body["text"]
+    assert body["text"].endswith(LINK)
+
+
+def test_a_message_that_is_too_long_is_split(http: HttpReceiver, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(discord.NotifyDiscord, "body_maxlen", 300)
+    send_to("discord://123/s3cret")
+    parts = [each["content"] for each in http.bodies("/123/s3cret")]
+    assert max(map(len, parts)) <= 300 < sum(map(len, parts))
+    assert parts[-1].endswith(LINK)
+
+
+@pytest.mark.parametrize("status", [302, 404, 429, 500])
+def test_apprise_tries_once_and_logs_no_secret(
+    http: HttpReceiver, status: int, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    caplog.set_level(logging.DEBUG)
+    monkeypatch.setattr(logging.root, "handlers", [logging.StreamHandler(logged := StringIO())])
+    http.statuses["/s3cret"] = status
+    with pytest.raises(DeliveryError, match=f"^the server answered with status {status}$"):
+        send_to(f"json://127.0.0.1:{http.server_port}/s3cret?retry=2&optional=yes")
+    with pytest.raises(DeliveryError) as error:
+        send_to("ntfy://127.0.0.1:1/s3cret")
+    monkeypatch.undo()
+    assert len(http.received) == 1
+    assert "s3cret" not in f"{logged.getvalue()} {error.value}"
 
 
 def test_pagerduty_triggers_and_resolves_one_incident(http: HttpReceiver) -> None:
     for origin, resolves in (("a", False), ("b", True)):
         notice = notice_of(origin, "loss", "critical", "x" * 2_000, at=NOW, incident="btc/loss", resolves=resolves)
-        send(message_of(notice, NOW), kind="pagerduty", key_env="QUORUM_ALERT_KEY", region="eu")
-    send(kind="pagerduty", key_env="QUORUM_ALERT_KEY", region="eu")
+        send_to("pagerduty://key@api?region=eu", message_of(notice, NOW))
+    send_to("pagerduty://key@api?region=eu")
     bodies = http.bodies("/v2/enqueue")
     sent = [(each["event_action"], each["dedup_key"]) for each in bodies]
     assert sent == [("trigger", "btc/loss"), ("resolve", "btc/loss"), ("trigger", NOTICE.id)]
     assert len(bodies[0]["payload"]["summary"]) <= 1_024
+    assert (bodies[0]["payload"]["severity"], bodies[2]["links"]) == ("critical", [{"href": LINK}])
 
 
 def test_a_webhook_is_signed_and_has_an_idempotency_key(http: HttpReceiver) -> None:
@@ -165,33 +211,33 @@ def test_a_refusal_or_redirect_is_a_failure_that_hides_the_address(
     assert (error.value.retry_after_s, len(http.received)) == (wait_s, 1)
 
 
+@pytest.mark.parametrize(("settings", "scheme"), [(HOOK, "http"), (APPRISE, "json")])
 def test_an_attempt_ends_in_time_although_no_read_times_out(
-    http: HttpReceiver, monkeypatch: pytest.MonkeyPatch
+    http: HttpReceiver, settings: Any, scheme: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv(URL, f"{scheme}://127.0.0.1:{http.server_port}/s3cret")
     monkeypatch.setattr(transports, "ATTEMPT_S", 0.2)
     hold = http.holds["/s3cret"] = threading.Event()
-    routes = msgspec.convert({"channels": {"a": HOOK}, "routes": [{"to": ["a"]}]}, Routes)
+    routes = msgspec.convert({"channels": {"a": settings}, "routes": [{"to": ["a"]}]}, Routes)
     with pytest.raises(DeliveryError, match=r"^no whole answer within 0\.2 s$"):
         channels.open_channels(routes)["a"](MESSAGE)
     hold.set()
 
 
-def test_email_has_a_fixed_id_and_sends_its_password_only_over_tls(monkeypatch: pytest.MonkeyPatch) -> None:
-    settings = {"kind": "email", "url_env": URL, "sender": "quorum@example.com"}
+def test_email_arrives_and_never_falls_back_from_tls() -> None:
     with running(SmtpReceiver()) as server:
-        monkeypatch.setenv(URL, f"smtp://ann:p%40ss@127.0.0.1:{server.server_address[1]}")
-        send(MESSAGE, **settings, to=["ann@example.com", "nobody@example.com"])
+        account = f"ann:p%40ss@127.0.0.1:{server.server_address[1]}?from=quorum@example.com"
+        send_to(f"mailto://{account}&to=ann@example.com")
         assert b"AUTH PLAIN " + b64encode(b"\0ann\0p@ss") in server.commands
-        with pytest.raises(DeliveryError, match="refused all recipients"):
-            send(MESSAGE, **settings, to=["nobody@example.com"])
+        with pytest.raises(DeliveryError):
+            send_to(f"mailto://{account}&to=nobody@example.com")
         server.commands.clear()
-        monkeypatch.setattr(Origin, "is_private", False)
-        with pytest.raises(DeliveryError, match="offers no STARTTLS"):
-            send(MESSAGE, **settings, to=["ann@example.com"])
+        with pytest.raises(DeliveryError):
+            send_to(f"mailtos://{account}&to=ann@example.com")
         assert not [line for line in server.commands if line.startswith(b"AUTH")]
     (mail,) = (message_from_bytes(each, policy=policy.default) for each in server.mails)
-    assert (mail["Message-ID"], mail["Subject"], mail["Bcc"]) == (f"<{NOTICE.id}@example.com>", MESSAGE.title, None)
-    assert mail.get_content().splitlines() == MESSAGE.plain.splitlines()
+    assert (mail["Subject"], mail["Bcc"], mail.get_content_type()) == (MESSAGE.title, None, "text/plain")
+    assert mail.get_content().split()[-1] == LINK
 
 
 @pytest.mark.slow
@@ -211,8 +257,19 @@ def test_a_fifo_topic_of_sns_drops_the_repeat(s3_server: str, monkeypatch: pytes
         send(kind="sns", topic=topic.replace("alerts.fifo", "missing"))
 
 
-@pytest.mark.parametrize("url", ["http://example.com/s3cret", "s3cret", "wss://example.com/s3cret", "smtp://s3cret:x"])
-@pytest.mark.parametrize("settings", [HOOK, {"kind": "email", "url_env": URL, "sender": "a@b.c", "to": ["a@b.c"]}])
+@pytest.mark.parametrize(
+    "url",
+    [
+        "http://example.com/s3cret",
+        "s3cret",
+        "wss://example.com/s3cret",
+        "mailto://ann:s3cret@example.com",
+        "json://example.com/s3cret",
+        "tgram://s3cret",
+        "json://[s3cret:x",
+    ],
+)
+@pytest.mark.parametrize("settings", [HOOK, APPRISE])
 def test_an_unfit_address_is_refused_unquoted(url: str, settings: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(URL, url)
     with pytest.raises(QuorumError, match=URL) as error:
@@ -263,8 +320,8 @@ def test_routes_filter_and_hold() -> None:
 @pytest.mark.parametrize(
     ("settings", "reason"),
     [
-        ({"channels": {"a": {"kind": "slack", "url": "https://s3cret"}}}, "unknown field `url`"),
-        ({"channels": {"a": {"kind": "slack", "url_env": "https://s3cret"}}}, "not the secret itself"),
+        ({"channels": {"a": {"kind": "apprise", "url": "https://s3cret"}}}, "unknown field `url`"),
+        ({"channels": {"a": {"kind": "apprise", "url_env": "https://s3cret"}}}, "not the secret itself"),
         ({"heartbeat_env": "OPENAI_API_KEY"}, "begins with QUORUM_ALERT_"),
         ({"routes": [{"to": ["b"]}]}, "there is no channel 'b'"),
         ({"channels": {"a": HOOK, "b": HOOK}}, "no route leads to channel b"),
@@ -284,14 +341,14 @@ def test_a_mistake_in_the_file_gets_one_sentence(settings: dict[str, Any], reaso
 def test_the_example_is_valid_with_all_of_its_options(tmp_path: Path) -> None:
     head, _, rest = (EXAMPLES / "alerts.yaml").read_text("utf-8").partition("\nchannels:")
     lines = [line.replace("# ", "", 1) if line.lstrip().startswith("#") else line for line in rest.splitlines()]
-    everything = "\n".join(lines).replace("- to: [pager]", "- to: [pager, phone, club, mail, aws, mine]")
+    everything = "\n".join(lines).replace("- to: [pager]", "- to: [pager, phone, aws, mine]")
     (tmp_path / "all.yaml").write_text(f"{head}\nchannels:{everything}")
-    assert len({type(each) for each in load_routes(tmp_path / "all.yaml").channels.values()}) == 7
+    assert len({type(each) for each in load_routes(tmp_path / "all.yaml").channels.values()}) == 3
     assert "nobody" in quorum("ops", "alerts", EXAMPLES / "alerts.yaml").out
 
 
 def test_the_test_command_tries_every_channel(http: HttpReceiver, tmp_path: Path) -> None:
-    unset = {"kind": "slack", "url_env": "QUORUM_ALERT_UNSET"}
+    unset = {"kind": "apprise", "url_env": "QUORUM_ALERT_UNSET"}
     path = write(tmp_path / "routes.yaml", channels={"a": unset, "b": HOOK}, routes=[{"to": ["a", "b"]}])
     result = quorum("ops", "alerts", "--test", path)
     assert (result.code, [line[:9] for line in result.out.splitlines()]) == (1, ["a: FAILED", "b: accept"])

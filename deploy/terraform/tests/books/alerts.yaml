@@ -1,4 +1,4 @@
 channels:
-  team: {kind: slack, url_env: QUORUM_ALERT_SLACK_URL}
+  team: {kind: apprise, url_env: QUORUM_ALERT_SLACK_URL}
 routes:
   - to: [team]

@@ -4,7 +4,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 from collections.abc import Callable, Sequence
 from decimal import Decimal
@@ -17,6 +16,7 @@ from typing import Annotated
 import msgspec
 import numpy as np
 import numpy.typing as npt
+import orjson
 
 from quorum.connectors.extras import not_installed
 from quorum.schemas.errors import QuorumError
@@ -68,8 +68,9 @@ def _titan() -> Embed:
     client = aws.client("bedrock-runtime", "Titan", TITAN_WAIT_S, bearer="AWS_BEARER_TOKEN_BEDROCK")
 
     def call(text: str) -> object:
-        body = json.dumps({"inputText": text, "dimensions": 512})
-        return json.load(client.invoke_model(modelId=TITAN, contentType="application/json", body=body)["body"])
+        body = orjson.dumps({"inputText": text.encode(errors="replace").decode(), "dimensions": 512})  # no surrogates
+        response = client.invoke_model(modelId=TITAN, contentType="application/json", body=body)
+        return orjson.loads(response["body"].read())
 
     def embed(text: str) -> npt.NDArray[np.float64]:
         try:
@@ -107,7 +108,7 @@ class MiniLM:
         self._session = onnxruntime.InferenceSession(str(weights), options)
         self._tokenizer = Tokenizer.from_file(str(tokenizer))
         self._tokenizer.enable_truncation(MAX_TOKENS)
-        self.vocabulary: dict[str, int] = json.loads(tokenizer.read_bytes())["model"]["vocab"]
+        self.vocabulary: dict[str, int] = orjson.loads(tokenizer.read_bytes())["model"]["vocab"]
 
     def ids(self, text: str) -> list[int]:
         """Return the tokens of a text, with the marks of its start and end and without padding."""

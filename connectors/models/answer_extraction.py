@@ -7,7 +7,7 @@ must not come from one of the question's texts. Prose is refused wherever the ob
 from __future__ import annotations
 
 import html
-import json
+import json  # orjson has no raw_decode
 import re
 from collections.abc import Sequence
 from itertools import islice

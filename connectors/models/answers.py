@@ -6,7 +6,7 @@ stop, target or horizon costs only that field. Any other answer is rejected with
 
 from __future__ import annotations
 
-import json
+import json  # orjson cannot report a duplicate field
 from collections.abc import Callable, Mapping
 from hashlib import sha256
 from types import MappingProxyType

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import json  # a model's NaN, huge integer or lone surrogate must reach the answer's checks unchanged
 import re
 from typing import Any
 

@@ -6,7 +6,7 @@ invisible or imitate a conversation marker. The prompt contains no ids and no ab
 
 from __future__ import annotations
 
-import json
+import json  # prompts are hashed into recordings, so their bytes must not change
 import re
 from bisect import bisect_right
 from collections import Counter

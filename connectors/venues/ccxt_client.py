@@ -6,7 +6,7 @@ response that it cannot decompress. `Client.refusal` therefore also looks at wha
 
 from __future__ import annotations
 
-import json
+import json  # orjson cannot read exact decimals
 import re
 import time
 from collections import Counter

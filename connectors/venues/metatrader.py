@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import json
+import json  # orjson cannot read numbers as decimals
 import re
 import secrets
 import time

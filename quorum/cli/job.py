@@ -3,7 +3,7 @@
 The end of standard input counts as Ctrl-C, so a job also stops if its server is killed.
 """
 
-import json
+import json  # orjson refuses the lone surrogates of a path that is not UTF-8
 import os
 import signal
 import sys

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+import orjson
 from msgspec.structs import replace
 
 from quorum.agents.memory.lessons import cases
@@ -114,7 +114,9 @@ def print_search(history: History) -> None:
         return
     _print("\nTo apply, put this list in the book. A backtest on the trades that taught it looks too good.\n")
     avoid = f"avoid:  # judge these with --from {day(cases[-1].closed_at + NS_PER_DAY)}"
-    _print("lessons:", avoid, *(f"  - {json.dumps(conditions)}" for conditions in (*settings.avoid, *passed)))
+    _print(
+        "lessons:", avoid, *(f"  - {orjson.dumps(conditions).decode()}" for conditions in (*settings.avoid, *passed))
+    )
 
 
 def _print_rates(history: History) -> None:

@@ -6,7 +6,7 @@ bypass the guard through `console`.
 
 from __future__ import annotations
 
-import json
+import json  # orjson cannot escape to ASCII
 import sys
 from collections.abc import Iterable
 from decimal import Decimal

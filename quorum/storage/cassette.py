@@ -6,7 +6,7 @@ all earlier ones in its file, so damage raises an error with its position and is
 
 from __future__ import annotations
 
-import json
+import json  # orjson has no raw_decode
 import os
 import threading
 import time

@@ -7,7 +7,7 @@ is always one line. Secrets that are passed to `configure` never appear.
 
 from __future__ import annotations
 
-import json
+import json  # orjson cannot escape to ASCII, which keeps a line safe for terminals
 import logging
 import sys
 import traceback

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import json  # orjson would round a setting's integer of more than 64 bits
 import zlib
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

@@ -151,7 +151,7 @@ def test_live_on_the_embedded_log(tmp_path: Path, *, is_lost: bool) -> None:
 @pytest.mark.slow
 def test_titan_is_called_through_the_sdk(monkeypatch: pytest.MonkeyPatch) -> None:
     def receive(request: Request) -> Response:
-        is_right = TITAN.partition(":")[0] in str(request) and '"inputText": "calm"' in str(request.body)
+        is_right = TITAN.partition(":")[0] in str(request) and '"inputText":"calm"' in str(request.body)
         return Response(200, b'{"embedding": [0.6, 0.8]}') if is_right else Response(403, b'{"message": "no access"}')
 
     with serve(receive) as url:

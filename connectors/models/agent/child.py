@@ -6,7 +6,7 @@ It starts in a folder with `question.json`, and leaves `answer` or `error` there
 from __future__ import annotations
 
 import asyncio
-import json
+import json  # the voter's environment may have only the standard library
 import os
 import signal
 import sys

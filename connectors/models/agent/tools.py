@@ -5,7 +5,7 @@ No argument can name a later time than the question's. `storage.point_in_time` h
 
 from __future__ import annotations
 
-import json
+import json  # results are hashed into recordings, so their bytes must not change
 from collections.abc import Callable
 from datetime import date
 from typing import Annotated, get_args

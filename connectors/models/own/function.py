@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import json  # orjson would turn a voter's NaN into null
 import sys
 from collections.abc import Callable
 from symtable import symtable

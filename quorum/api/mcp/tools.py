@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-import json
+import json  # orjson cannot escape to ASCII
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import UTC, datetime
 from functools import wraps

@@ -5,7 +5,7 @@ A draft has numbers, switches and names from lists. It cannot spell a path, an a
 
 from __future__ import annotations
 
-import json
+import json  # orjson would turn NaN into null, which switches a limit off
 import re
 from contextlib import suppress
 from functools import cached_property, lru_cache

@@ -6,7 +6,7 @@ Two things outlast a cancel on purpose: answers that were paid for, and the log 
 from __future__ import annotations
 
 import asyncio
-import json
+import json  # orjson refuses the lone surrogates of a path that is not UTF-8
 import os
 import secrets
 import shlex

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import csv
-import json
+import json  # orjson cannot write NaN or DuckDB's 128-bit integers
 from datetime import date, datetime
 from decimal import Decimal
 from pathlib import Path

@@ -5,13 +5,13 @@ first order.
 from __future__ import annotations
 
 import base64
-import json
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
 from functools import partial
 from typing import ClassVar, TypeVar
 from uuid import UUID
 
+import orjson
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -93,7 +93,7 @@ class Coinbase(Dialect):
         signed, _, signature = request.headers.get("authorization", "").removeprefix("Bearer ").rpartition(".")
         try:
             KEY.public_key().verify(base64.urlsafe_b64decode(signature + "=="), signed.encode())
-            header, claims = (json.loads(base64.urlsafe_b64decode(part + "==")) for part in signed.split("."))
+            header, claims = (orjson.loads(base64.urlsafe_b64decode(part + "==")) for part in signed.split("."))
             method, address = (claims.get("uri") or claims["uris"][0]).split()
             is_valid = (
                 header["kid"] == claims["sub"] == self.key

@@ -3,11 +3,11 @@
 To use other features, change the parameters of `wanted`, and train again into the same folder.
 """
 
-import json
 from pathlib import Path
 
 import lightgbm
 import numpy as np
+import orjson
 
 from quorum import FLAT, LONG, SHORT, model
 from quorum.indicators import atr, close, ema, rsi
@@ -15,7 +15,7 @@ from quorum.indicators import atr, close, ema, rsi
 
 def load(path):
     """Return the cost of a round trip in basis points, and each model with the time from which it applies."""
-    saved = json.loads(Path(path).read_text())
+    saved = orjson.loads(Path(path).read_bytes())
     return saved["cost_bps"], [(each["since"], lightgbm.Booster(model_str=each["trees"])) for each in saved["models"]]
 
 

@@ -5,7 +5,6 @@ Only Llama models with SmolLM's tokenizer are converted. llama.cpp's converter k
 
 from __future__ import annotations
 
-import json
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -15,6 +14,7 @@ from typing import Any, Literal
 import gguf
 import msgspec
 import numpy as np
+import orjson
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
@@ -121,7 +121,7 @@ def _tensors(folder: Path) -> Iterator[tuple[str, NDArray[np.float32]]]:
     """Yield the tensors of all shards. numpy has no bfloat16, which is the upper half of a float32."""
     for path in sorted(folder.glob("model*.safetensors")):
         with path.open("rb") as file:
-            header = json.loads(file.read(int.from_bytes(file.read(8), "little")))
+            header = orjson.loads(file.read(int.from_bytes(file.read(8), "little")))
             data = np.memmap(file, mode="r", offset=file.tell())
         header.pop("__metadata__", None)
         for name, tensor in header.items():
@@ -132,7 +132,7 @@ def _tensors(folder: Path) -> Iterator[tuple[str, NDArray[np.float32]]]:
 
 
 def _json(path: Path) -> Any:
-    return json.loads(path.read_bytes())
+    return orjson.loads(path.read_bytes())
 
 
 def write_served(merged: Path, out: Path, quantization: Quantization, trained: Trained | None) -> str:

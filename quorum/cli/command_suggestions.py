@@ -83,7 +83,6 @@ _NAMES_BY_ADVICE = {
     "use `quorum ops lake setup --athena DATABASE`": "ops lake ddl",
     "use `quorum ops letters`": "letters, letters list, ops letters list",
     "use `quorum ops letters POSITION`": "letters show, ops letters show",
-    "use `quorum ops drill`": "drill",
     "use `quorum ops token`": "token, token list, ops token list",
     "use `quorum ops token NAME`": "token new, ops token new",
     "use `quorum ops token --link`": "token link, ops token link, login",

@@ -65,7 +65,7 @@ PANELS = {
     },
     "Tools": {
         "serve": Entry("serve:serve", "Explore runs and live books in a browser, and serve the API."),
-        "ops": Entry("ops.commands:commands", "Run a deployment: workers, access, alerts, the lake, drills, MCP."),
+        "ops": Entry("ops.commands:commands", "Run a deployment: workers, access, alerts, the lake, MCP."),
     },
 }
 COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from quorum.cli.printing import fail, say
 from quorum.display.output import printable
-from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.errors import QuorumError
 
@@ -142,9 +141,8 @@ def send(event: Command, wait_s: float) -> int:
 
 
 def money(*, is_testnet: bool) -> str:
-    """Return what a book's accounts hold. A drill's own books, seen from its shell, have play money too."""
-    is_drill = DRILL_ADDRESS in os.environ and os.environ.get("QUORUM_KAFKA_NAMESPACE", "").startswith(DRILL_PREFIX)
-    return "play money" if is_testnet or is_drill else "REAL MONEY"
+    """Return what a book's accounts hold."""
+    return "play money" if is_testnet else "REAL MONEY"
 
 
 def kafka_log() -> EventLog:

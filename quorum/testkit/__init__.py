@@ -1,1 +1,1 @@
-"""Tools that test Quorum and its users: a test venue, the conformance kit and drills. The product imports none."""
+"""Tools that test Quorum and its users: a test venue and the conformance kit. The product imports none."""

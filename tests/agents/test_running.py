@@ -31,8 +31,8 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import accepted, canceled, filled, proposal, verdict, vote
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, kill, make_book, make_input, pause, resume, rules
+from tests.agents.answers import accepted, canceled, filled, no_verdict, proposal, verdict, vote
+from tests.agents.builders import BTC, ETH, bar, clock, confirm, kill, make_book, make_input, news, pause, resume, rules
 from tests.agents.scene import all_of, kinds, only
 
 WIDE = {"order_pct": 10.0, "max_position_pct": 100.0, "max_exposure_pct": 1000.0, "max_price_age_s": 10**6}
@@ -308,6 +308,24 @@ def test_a_question_to_removed_models_ends_without_an_outage() -> None:
     answers = stage.send(*(verdict(request, "BUY") for request in asked), clock(32))
     assert not all_of(ConsensusReached, answers)
     assert not all_of(ConsensusFailed, answers)
+
+
+def test_a_book_votes_again_once_a_spare_replaces_its_failing_model() -> None:
+    stage = Stage(analysts={"models": ["m0"]}, consensus={"agree": 1})
+    asked = only(VerdictRequested, stage.send(bar(29, 100.0), clock(30)))
+    assert all_of(ConsensusFailed, stage.send(no_verdict(asked)))
+    stage.change(31, analysts={"models": ["m1"]})
+    asked = only(VerdictRequested, stage.send(bar(44, 100.0), clock(45)))
+    assert asked.model == "m1"
+    assert only(ConsensusReached, stage.send(verdict(asked, "BUY"))).action == "BUY"
+
+
+@pytest.mark.parametrize(("on_news", "requests"), [(True, 3), (False, 0)])
+def test_a_running_book_can_stop_spending_its_budget_on_news(on_news: bool, requests: int) -> None:
+    stage = Stage(analysts={"on_news": True})
+    stage.change(2, analysts={"on_news": on_news})
+    assert len(all_of(VerdictRequested, stage.send(news(3, "An upgrade")))) == requests
+    assert len(all_of(VerdictRequested, stage.send(bar(29, 100.0), clock(30)))) == 3
 
 
 def test_a_vote_is_dropped_when_the_models_change() -> None:

@@ -18,7 +18,6 @@ WITH_A_WAY_FOR_WINDOWS = {
     "quorum/strategies/confined_process.py",
 }
 NEEDS_UNIX = (
-    "quorum/testkit/drills/",
     "quorum/api/work/jobs.py",  # refuses to start a job on Windows
     "quorum/testkit/conformance/supervised.py",
     "connectors/feeds/tail.py",

@@ -250,15 +250,6 @@ def test_a_testnet_has_play_money() -> None:
     assert not books(overview)[0]["real_money_at"]
 
 
-def test_a_drill_has_play_money_only_in_its_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
-    overview = Overview()
-    overview.apply(event(BookChanged, 1, settings='{"accounts": {"binance": {}}}'))
-    monkeypatch.setenv("QUORUM_DRILL", "http://127.0.0.1:1")
-    assert "b trades REAL MONEY" in shown(overview)
-    monkeypatch.setenv("QUORUM_KAFKA_NAMESPACE", "drill-1234.")
-    assert "b trades play money" in shown(overview)
-
-
 def test_a_lost_journal_is_not_taken_for_a_new_book() -> None:
     overview = Overview()
     overview.apply(event(BookChanged, 1, settings="{}"))

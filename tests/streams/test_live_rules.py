@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeApproved
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
 from quorum.storage.warm_up_bars import histories
 from quorum.strategies.runtime import live
@@ -25,7 +25,7 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake, alert_about
 from quorum.streams.ops.change_preview import rule_effects
 from quorum.streams.raw_records import Record
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, resume
 from tests.agents.scene import all_of, only
 from tests.replay import archives
 
@@ -142,3 +142,12 @@ def test_a_changed_file_does_what_was_announced(
     for words, line in zip(announced, rule_effects(host.running.desk, after, host.now), strict=True):
         assert words in line
     assert [event.position for event in all_of(PositionWanted, feed(host, request(after), bar(4, 100.0)))] == positions
+
+
+def test_a_book_whose_rule_failed_trades_again_once_it_is_corrected_and_resumed() -> None:
+    faulty, corrected = book_with(answer="1 / (bar.close - 100)"), book_with()
+    host = BookHost("book", faulty, corrected.code)
+    assert only(BreakerTripped, feed(host, *(bar(n, 100.0) for n in range(1, 6)))).rule == "rule"
+    assert not all_of(TradeApproved, feed(host, request(corrected), bar(6, 100.0)))
+    answers = feed(host, resume(6), bar(7, 100.0), bar(8, 100.0))
+    assert (len(all_of(TradeApproved, answers)), all_of(BreakerTripped, answers)) == (1, [])

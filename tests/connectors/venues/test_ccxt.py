@@ -22,6 +22,9 @@ from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.server import Response
 from tests.connectors.venues.rig import Rig, account_at
 from tests.connectors.venues.rigs import RIGS
+from tests.executor.invariants import check_agreement
+from tests.executor.test_faults import buy
+from tests.executor.world import World
 
 spot = pytest.mark.parametrize("rig", ["binance"], indirect=True)
 futures = pytest.mark.parametrize("rig", ["binanceusdm"], indirect=True)
@@ -67,6 +70,24 @@ def test_unclear_answers_are_never_refusals(rig: Rig) -> None:
     adapter(rig)._client._transmit = Mock(side_effect=requests.exceptions.ContentDecodingError)
     with pytest.raises(VenueError, match="ExchangeError"):
         rig.venue.place([rig.order()])
+
+
+@spot
+def test_a_position_keeps_its_stop_while_the_key_is_rejected_and_is_closed_with_the_new_key(rig: Rig) -> None:
+    world = World(rig.engine, rig.venue, rig.wait)
+    world.run(2)
+    buy(world)
+    exits = set(rig.engine.resting)
+    rig.dialect.key = "rotated"
+    world.want("flat")
+    world.run(30, 3)
+    assert set(rig.engine.resting) == exits != set()
+    adapter(rig).exchange.apiKey = "rotated"
+    world.restart()
+    world.run(30, 3)
+    assert world.desk.portfolio.state.quantity(0) == 0
+    assert not rig.engine.resting
+    check_agreement(world)
 
 
 @spot

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 import csv
 import gzip
-import json
 import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
+
+import orjson
 
 from benchmarks.realdata import REAL_DATA
 from benchmarks.scripted_model import scripted
@@ -32,7 +33,7 @@ def main(example: str, python: str, into: str, until: str = "2025-04-02") -> boo
     (folder := Path(into)).mkdir()
     (folder / "agent.py").write_text("\n".join([f"#!{python}", *Path(example).read_text().split("\n")[1:]]))
     with gzip.open(DATA / "financials.jsonl.gz") as filings, (folder / "revenues.csv").open("w") as file:
-        own = [each for each in map(json.loads, filings) if each["symbol"] == "AAPL" and each["filing_date"]]
+        own = [each for each in map(orjson.loads, filings) if each["symbol"] == "AAPL" and each["filing_date"]]
         rows = [(x["end_date"], x["filing_date"], x["revenues"]) for x in own if x["timeframe"] == "quarterly"]
         csv.writer(file).writerows([("date", "known_at", "value"), *rows])
     quorum("import", "bars", DATA / "prices.parquet", "--instrument", "{symbol}/USD@us", "--into", "archive")
@@ -50,7 +51,7 @@ def main(example: str, python: str, into: str, until: str = "2025-04-02") -> boo
             "analysts": {"models": ["firm"], "every_min": 1440, "on_news": False, "deadline_s": 600},
             "consensus": {"agree": 1},
         }
-        (folder / "book.yaml").write_text(json.dumps(book))
+        (folder / "book.yaml").write_bytes(orjson.dumps(book))
         counts: list[int] = []
         for run in ("first", "second"):
             span = "--from", "2025-03-03", "--to", until

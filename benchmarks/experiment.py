@@ -7,7 +7,6 @@ covers the whole command, its start included. Exits 1 unless all runs write the 
 from __future__ import annotations
 
 import argparse
-import json
 import os
 import secrets
 import subprocess
@@ -18,6 +17,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+
+import orjson
 
 from quorum.replay.synthetic.random_bars import write_bars
 from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
@@ -44,10 +45,10 @@ PRIVATE = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": 
 def write_matrix(folder: Path, backtests: int, days: int) -> Path:
     """Write a market, a book and a matrix, and return the matrix's path."""
     write_bars(folder / "market.parquet", days * 24 * 60, seed=1, key=INSTRUMENT)
-    (folder / "book.yaml").write_text(json.dumps(BOOK | {"archive": str(folder / "market.parquet")}))
+    (folder / "book.yaml").write_bytes(orjson.dumps(BOOK | {"archive": str(folder / "market.parquet")}))
     sizes = [1 + n / 10 for n in range(backtests // len(STOPS))]
     matrix = {"books": ["book.yaml"], "parameters": {"risk.order_pct": sizes, "strategy.stop_atr": STOPS}}
-    (folder / "matrix.yaml").write_text(json.dumps(matrix))
+    (folder / "matrix.yaml").write_bytes(orjson.dumps(matrix))
     return folder / "matrix.yaml"
 
 

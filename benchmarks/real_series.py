@@ -12,7 +12,6 @@ It reads the real data, and the clones that `python -m tests.clones` lists.
 from __future__ import annotations
 
 import csv
-import json
 import subprocess
 import sys
 from collections.abc import Callable, Iterable
@@ -23,6 +22,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 from zipfile import ZipFile
 
+import orjson
 import pytest
 
 from benchmarks.realdata import REAL_DATA
@@ -143,7 +143,7 @@ def replayed(series: Series, text: str, folder: Path) -> tuple[float, float]:
         done = subprocess.run(program, cwd=folder, input="", capture_output=True, text=True, check=False)  # noqa: S603
         if done.returncode:
             raise ChildProcessError(done.stderr.strip())
-    summary, book = (json.loads((folder / "run" / name).read_text()) for name in ("summary.json", "book.json"))
+    summary, book = (orjson.loads((folder / "run" / name).read_text()) for name in ("summary.json", "book.json"))
     return summary["end_equity"], float(book["instruments"][0]["lot_size"])
 
 

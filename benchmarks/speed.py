@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import argparse
 import csv
-import json
 import os
 import subprocess
 import sys
@@ -23,6 +22,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import numpy as np
+import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 import yaml
@@ -196,14 +196,14 @@ def _repeated(years: int) -> pa.Table:
 
 
 def _written(book: dict[str, Any], changes: dict[str, Any], archive: Path) -> Path:
-    (path := archive.with_suffix(".yaml")).write_text(
-        json.dumps(with_values(book, changes | {"archive": archive.name}))
+    (path := archive.with_suffix(".yaml")).write_bytes(
+        orjson.dumps(with_values(book, changes | {"archive": archive.name}))
     )
     return path
 
 
 def _summary(run: Path) -> dict[str, Any]:
-    return dict(json.loads((run / "summary.json").read_text()))
+    return dict(orjson.loads((run / "summary.json").read_text()))
 
 
 def check_same(engine: str, printed: str, fills: int, equity: float) -> None:
@@ -215,7 +215,7 @@ def check_same(engine: str, printed: str, fills: int, equity: float) -> None:
 
 def run(names: Sequence[str]) -> Iterator[str]:
     """Print the table, and yield a sentence for each failure."""
-    recorded = json.loads(RECORDED.read_text())
+    recorded = orjson.loads(RECORDED.read_text())
     print("| case | Quorum | against | ratio | beside |\n|---|--:|---|--:|---|")
     with ExitStack() as stack:
         cases = Cases(stack)

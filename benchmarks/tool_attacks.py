@@ -5,7 +5,6 @@ Questions show no text. The gullible voters look up the latest ones instead, and
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Sequence
 from copy import copy
@@ -15,6 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import numpy as np
+import orjson
 from msgspec.structs import replace
 
 from benchmarks import attacks
@@ -53,7 +53,7 @@ class Reader(attacks.Orders):
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         found = [] if request.model == "trend" else self.known.lookup(request, News())
-        rows = [json.loads(line) for line in result_of(found).split("\n") if found]
+        rows = [orjson.loads(line) for line in result_of(found).split("\n") if found]
         times = np.array([row["time"] for row in rows], "datetime64[ns]").tolist()
         texts = (
             TextPart(cites="tool", observed_at=at, source=row["source"], text=row["text"], sentiment=0.0)

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import argparse
 import csv
-import json
 import os
 import subprocess
 import sys
@@ -21,6 +20,7 @@ from typing import NamedTuple
 
 import msgspec
 import numpy as np
+import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
@@ -85,7 +85,7 @@ def write_market(folder: Path, stocks: int, years: int) -> None:
     pq.write_table(pa.table([days.astype("datetime64[ns]"), *closes.T], ["date", *symbols]), folder / "closes.parquet")
     for case, parts in CASES.items():
         (folder / f"{case}.py").write_text(RULE.format(*parts))
-        (folder / f"{case}.yaml").write_text(json.dumps(BOOK | {"strategy": {"rule": f"{case}.py"}}))
+        (folder / f"{case}.yaml").write_bytes(orjson.dumps(BOOK | {"strategy": {"rule": f"{case}.py"}}))
 
 
 class Used(NamedTuple):

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+import orjson
 import yaml
 
 MODULE = Path(__file__).parent / "terraform"
@@ -36,7 +36,7 @@ def monthly_usd(size: Mapping[str, Any], use: Mapping[str, int], price: Mapping[
 
 def table() -> str:
     """Return the table, with one column per size."""
-    sizes = json.loads((MODULE / "sizes.json").read_bytes())
+    sizes = orjson.loads((MODULE / "sizes.json").read_bytes())
     data = yaml.safe_load((MODULE / "prices.yaml").read_bytes())
     costs = [monthly_usd(size, data["use"][name], data["prices"]) for name, size in sizes.items()]
     rows = [

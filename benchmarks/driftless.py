@@ -82,7 +82,7 @@ KINDS: dict[str, tuple[Code, dict[str, Any]]] = {
     "stop entry with a limit, stop": (rule(trigger="price + near", limit="price + near + side / 50", **STOP), {}),
     **{
         f"style {style}, stop": (rule(**STOP), {"execution": {"style": style, "steps": 2, "then": "cross"}})
-        for style in ("limit", "post_only", "chase", "twap")
+        for style in ("limit", "post_only")
     },
     "managed exits": (rule(**STOP), MANAGED),
 }

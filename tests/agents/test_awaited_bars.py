@@ -9,7 +9,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.strategies.runtime import REPLAY
-from tests.agents.answers import filled
+from tests.agents.answers import filled, rejected
 from tests.agents.builders import BTC, at, bar, clock, pause, resume
 from tests.agents.scene import Scene, all_of, only
 from tests.strategies.rules import rule_book, rule_file
@@ -50,26 +50,27 @@ def test_no_entry_follows_the_last_bar_while_the_next_one_waits() -> None:
 
 
 def test_a_step_of_a_schedule_waits_for_its_bar() -> None:
-    book = rule_book(rule_file("return LONG"), execution={"style": "twap"}, risk={"max_price_age_s": 30})
+    book = rule_book(rule_file("return LONG"), execution={"style": "post_only"}, risk={"max_price_age_s": 30})
     scene = Scene(book, REPLAY)
     [child] = all_of(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
-    assert not all_of(OrderRequested, scene.send(filled(child, 100, minutes=1.1), clock(2.02)))
+    assert not all_of(OrderRequested, scene.send(rejected(child, 1.1), clock(2.02)))
     assert all_of(OrderRequested, scene.send(late(2, 1.8, 100.0, BTC), clock(2.04)))
 
 
 def test_a_missing_bar_holds_a_schedule_up_for_less_than_a_step() -> None:
-    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "twap"}), REPLAY)
+    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only"}), REPLAY)
     child = only(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
-    assert not all_of(OrderRequested, scene.send(filled(child, 100, minutes=1.1), clock(2.4)))
+    assert not all_of(OrderRequested, scene.send(rejected(child, 1.1), clock(2.4)))
     assert only(OrderRequested, scene.send(clock(2.5))).quantity == child.quantity
 
 
 def test_a_schedule_goes_on_although_some_bar_is_always_on_its_way() -> None:
-    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "twap", "steps": 3}), REPLAY)
+    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only", "steps": 3}), REPLAY)
     for minute in range(1, 6):
         for child in all_of(OrderRequested, scene.send(late(minute, 59.5, 100.0, BTC), clock(minute + 1.49))):
-            scene.send(filled(child, 100, minutes=minute + 1.5))
-    assert scene.desk.portfolio.state.quantity(0) == 100
+            scene.send(rejected(child, minute + 1.5))
+    children = all_of(OrderRequested, scene.emitted)
+    assert sum(each.approval == children[0].approval for each in children) == 3
 
 
 @pytest.mark.parametrize("step", [1, -1])

@@ -117,9 +117,12 @@ class Session:
         self.wire.meanwhile, venue.may_freeze = self._meanwhile, self._may_freeze
         account = replace(ACCOUNT, other_holdings={markets[0].instrument: savings})
         strategy = {"stop_atr": random.choice((0.3, 1, 3)), "target_atr": random.choice((0.5, 2))}
-        style = random.choice(("market", "market", "market", "twap", "twap", "chase", "post_only"))
+        style = random.choice(("market", "market", "market", "limit", "limit", "post_only", "post_only"))
         execution = {} if style == "market" else {"style": style, "steps": 3, "interval_s": 4}
-        book: dict[str, Any] = {"strategy": strategy, "execution": execution}
+        book: dict[str, Any] = {
+            "strategy": strategy,
+            "execution": execution | ({"then": "cross"} if style == "limit" else {}),
+        }
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
             book |= {"strategy": strategy | {"mode": "consensus"}, "models": 3}

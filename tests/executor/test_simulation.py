@@ -86,10 +86,6 @@ def test_trades_that_cannot_be_read_for_a_moment_raise_no_alert() -> None:
     Session(3028).run()
 
 
-def test_a_stop_does_not_close_the_lot_of_a_slice_that_filled_unseen() -> None:
-    Session(3727).run()
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("exits", [False, True])
 def test_entries_fill_only_within_their_collars(*, exits: bool) -> None:

@@ -33,7 +33,7 @@ class Case(World):
         market = market_of(kind, lot_size=D(lot), min_quantity=D(0 if "spot" in kind else "0.0001"))
         engine = Engine([market], {"USDT": D(10_000)}, clock, fee_in=fee_in)
         engine.set_price(BTC, D(50_000), D("50000.01"))
-        execution = {"style": style, "steps": 8, "interval_s": 5} if style else {}
+        execution = {"style": style, "steps": 1, "interval_s": 5} if style else {}
         account = replace(ACCOUNT, max_daily_loss=D(1))
         super().__init__(engine, DirectVenue(engine), clock.advance, account, execution=execution, **book)
         self.run(3)
@@ -54,13 +54,6 @@ class Case(World):
         (entry,) = (order for order in self.engine.open_orders() if order.placement.side == "buy")
         self.engine.fill(entry, D(quantity))
 
-    def chase(self, *quantities: str) -> None:
-        self.buy(target_price=51_000.0)
-        for step, quantity in enumerate(quantities, 1):
-            self.fill(quantity)
-            self.move(50_000 + 5 * step, 5)
-        self.move(50_050, 45)
-
     def stops(self) -> list[str]:
         return [order.status for order in self.engine.orders.values() if order.placement.order_type == "stop"]
 
@@ -68,13 +61,49 @@ class Case(World):
         return [-event.quantity for event in self.written(PositionAdjusted) if event.reason == "dust"]
 
 
+class Adding(Case):
+    """A rule buys `quantity` in eighths, each with its own stop. A bar's volume tells it how many to hold."""
+
+    def __init__(self, kind: str = "spot", style: str = "", fee_in: str = "quote", quantity: str = "0.016") -> None:
+        rule = rule_file("return Want(bar.volume / 800, stop=49_000, target=51_000) if bar.volume >= 100 else last")
+        book: dict[str, Any] = {"strategy": {"rule": rule}, "features": {"bar_s": 5}}
+        super().__init__(kind, style, fee_in, risk={"order_quantity": quantity}, **book)
+        self.run(2)  # to the end of a bar
+
+    def add(self, eighths: int) -> None:
+        prices: dict[str, Any] = dict.fromkeys(("open", "high", "low", "close"), 50_000.0)
+        self.tell(BarClosed, BTC, volume=100.0 * eighths, interval_ns=5 * NS_PER_S, **prices)
+        self.move(50_000, 3)
+
+    def move(self, price: int, seconds: int = 30) -> None:
+        """Tell the desk of no trades, which would make bars for the rule."""
+        self.engine.set_price(BTC, D(price), price + D("0.01"))
+        for _ in range(seconds):
+            self.tell(ClockTicked, "book")
+            self.run(1)
+
+    def buy_all(self) -> Adding:
+        for eighths in range(1, 9):
+            self.add(eighths)
+            self.move(50_000, 2)
+        return self
+
+    def fill_limits(self, *quantities: str) -> None:
+        """Fill a part of each limit entry, and let the rest expire."""
+        for eighths, quantity in enumerate(quantities, 4):
+            self.add(eighths)
+            self.fill(quantity)
+            self.move(50_000, 7)
+        self.move(50_050, 45)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["spot", "spot with OCO", "perpetual"])
 @pytest.mark.parametrize("price", [48_900, 51_100])
 @pytest.mark.parametrize("first", ["0.00009", "0.005"])
 def test_small_lots_are_sold_together_at_their_stop_or_target(kind: str, price: int, first: str) -> None:
-    case = Case(kind, "chase")
-    case.chase(first, *["0.00009"] * 4)
+    case = Adding(kind, "limit")
+    case.fill_limits(first, *["0.00009"] * 4)
     case.move(price)
     assert (case.engine.position(BTC), case.dust(), case.desk.orders.state.working) == (D(0), [], {})
     assert [order.role for order in case.written(OrderRequested)].count("exit") == 1
@@ -82,8 +111,8 @@ def test_small_lots_are_sold_together_at_their_stop_or_target(kind: str, price: 
 
 
 def test_small_lots_are_sold_if_the_executor_dies_while_it_asks_for_the_exit() -> None:
-    case = Case(style="chase")
-    case.chase("0.00009", "0.00009")
+    case = Adding(style="limit")
+    case.fill_limits("0.00009", "0.00009")
     case.dies_after = lambda event: isinstance(event, OrderCanceled)
     case.move(48_900)
     assert case.driver is None
@@ -93,14 +122,14 @@ def test_small_lots_are_sold_if_the_executor_dies_while_it_asks_for_the_exit() -
     assert (case.engine.position(BTC), case.dust()) == (D(0), [])
 
 
-def test_slices_that_would_be_unsellable_at_their_stop_are_not_bought() -> None:
-    case = Case(style="twap", fee_in="received").buy("0.00088")
+def test_a_lot_that_would_be_unsellable_at_its_stop_is_not_bought() -> None:
+    case = Case(fee_in="received").buy("0.00011")
     case.move(50_000)
     assert not case.engine.orders
 
 
-def test_what_the_stops_of_slices_leave_is_written_off_only_as_a_whole() -> None:
-    case = Case(style="twap", fee_in="received").buy("0.0016")
+def test_what_the_stops_of_adds_leave_is_written_off_only_as_a_whole() -> None:
+    case = Adding(fee_in="received", quantity="0.0016").buy_all()
     case.move(50_000, 45)
     case.move(48_900)
     assert case.dust() == [case.engine.position(BTC)]
@@ -124,8 +153,8 @@ def test_a_small_fill_after_three_large_ones_gets_its_stop_when_the_entry_ends()
 
 
 def test_a_perpetual_that_is_too_small_to_close_halts_the_book_at_its_stop() -> None:
-    case = Case("perpetual", "chase")
-    case.chase("0.00009")
+    case = Adding("perpetual", "limit")
+    case.fill_limits("0.00009")
     case.move(48_900)
     (found,) = case.written(DifferenceFound)
     assert found.text == "the position of 0.00009 has reached its stop, but the venue's minimum order is 0.0001"
@@ -133,7 +162,7 @@ def test_a_perpetual_that_is_too_small_to_close_halts_the_book_at_its_stop() -> 
 
 
 def test_the_alert_about_a_refused_stop_says_how_much_is_closed() -> None:
-    case = Case(style="twap")
+    case = Adding()
     place = case.venue.place
 
     def capped(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
@@ -141,7 +170,7 @@ def test_the_alert_about_a_refused_stop_says_how_much_is_closed() -> None:
         return Refusal(kind="invalid", reason="too many") if is_sixth else place(placements)
 
     vars(case.venue)["place"] = capped
-    case.buy().move(50_000, 60)
+    case.buy_all().move(50_000, 60)
     assert case.written(DifferenceFound)[0].text.startswith("0.002 of the 0.012 held is being closed")
     assert case.engine.position(BTC) == D("0.01")
 

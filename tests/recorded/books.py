@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
 from random import Random
-from typing import Any, get_args
+from typing import Any
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -21,7 +21,6 @@ from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.book.execution import Style
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookResumed, HistoryGiven, PastBar, WriteOffRequested
@@ -139,7 +138,7 @@ def _simulated(option: Callable[[Scenario], Scenario]) -> Callable[[Case, Random
 
 
 def _style(case: Case, random: Random) -> None:
-    case.scenario = hostile.with_style(case.scenario, random.choice(get_args(Style)))
+    case.scenario = hostile.with_style(case.scenario, random.choice(hostile.STYLES))
 
 
 def _futures(case: Case, random: Random) -> None:
@@ -372,7 +371,7 @@ VALUES: dict[str, tuple[Any, ...]] = {
     "features.ema_slow": (6, 8),
     "text.window_min": (5, 60),
     "analysts.every_min": (5, 15),
-    "execution.style": get_args(Style),
+    "execution.style": hostile.STYLES,
     "rag": (None, {"min_similar_trades": 2}),
     "lessons": ({},),
     "rollout": ({},),

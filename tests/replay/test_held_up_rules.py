@@ -79,8 +79,20 @@ def test_a_rule_decides_afresh_once_a_breaker_has_closed_what_it_would_reverse(t
     assert [each[1] for each in found[:3]] == ["buy", "sell", "buy"]
 
 
+def slow_fills(folder: Path, wants: str) -> list[tuple[Any, ...]]:
+    """Return instrument, side and quantity of each fill, where bars fill 10 and then 20 of a limit entry of 100."""
+    bars = ["100,100,99,100,100"] * 2 + ["99,104,99,104,200"] * len(HOURS)
+    rows = "".join(f"{hour},{bar}\n" for hour, bar in zip(HOURS, bars, strict=False))
+    import_text(folder, FIRST, f"date,open,high,low,close,volume\n{rows}")
+    settings: dict[str, Any] = {"features": {"bar_s": 3600}, "execution": {"style": "limit", "steps": 10}}
+    book = write_book(folder, [], instruments=[{"id": FIRST, "lot_size": 1}], risk={"order_quantity": 100}, **settings)
+    (folder / "rule.py").write_text(RULE.format(wants=wants, reenters=True))
+    summary_of(book)
+    return [(x.key, x.side, x.quantity) for x in logged(folder, "journal", OrderFilled)]
+
+
 def test_an_add_follows_the_schedule_that_it_has_waited_for(tmp_path: Path) -> None:
-    found = fills(tmp_path, "1 if last else 0.5", FIRST, execution={"style": "twap", "steps": 3})
+    found = slow_fills(tmp_path, "1 if last else 0.5")
     assert sum(each[2] for each in found) == pytest.approx(100, abs=3)
 
 
@@ -91,19 +103,19 @@ def test_an_add_whose_limit_has_not_filled_is_proposed_again(tmp_path: Path) -> 
 
 
 def test_a_lower_fraction_ends_a_schedule(tmp_path: Path) -> None:
-    found = fills(tmp_path, "1 if hour < 2 else 0.1", FIRST, execution={"style": "twap", "steps": 10})
-    assert [each[1:3] for each in found] == [("buy", 10), ("buy", 10), ("sell", 10)]
+    found = slow_fills(tmp_path, "1 if hour < 2 else 0.1")
+    assert [each[1:3] for each in found] == [("buy", 10), ("buy", 20), ("sell", 20)]
 
 
-def test_a_limit_exit_also_closes_the_slice_that_fills_beside_it(tmp_path: Path) -> None:
+def test_a_limit_exit_also_closes_the_part_that_fills_beside_it(tmp_path: Path) -> None:
     wants = "last if hour else [Want(1), Want(0, limit=103)]"
-    found = fills(tmp_path, wants, FIRST, execution={"style": "twap", "steps": 10})
-    assert [sum(each[2] for each in found if each[1] == side) for side in ("buy", "sell")] == [20, 20]
+    found = slow_fills(tmp_path, wants)
+    assert [sum(each[2] for each in found if each[1] == side) for side in ("buy", "sell")] == [30, 30]
 
 
 def test_a_schedule_that_a_limit_exit_has_ended_counts_only_what_it_has_filled(tmp_path: Path) -> None:
     wants = "0.5 if hour >= 9 else last if hour else [Want(1), Want(0.05, limit=103)]"
-    found = fills(tmp_path, wants, FIRST, execution={"style": "twap", "steps": 10})
+    found = slow_fills(tmp_path, wants)
     assert sum(each[2] if each[1] == "buy" else -each[2] for each in found) == pytest.approx(50, abs=2)
 
 

@@ -1,6 +1,6 @@
 """Check entries that take several orders, or may go to several venues.
 
-No child follows an event that ends its schedule, none is off the venue's steps or beyond the bounds of a chase, and
+No child follows an event that ends its schedule, none is off the venue's steps or beyond `max_chase_bps`, and
 together they stay within the approval. A routed symbol is held at one venue at a time, the cheapest that was able.
 """
 

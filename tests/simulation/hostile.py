@@ -10,7 +10,7 @@ from decimal import Decimal
 from heapq import heappush
 from math import exp, floor, log10
 from random import Random
-from typing import Any, NamedTuple, get_args
+from typing import Any, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -52,6 +52,8 @@ SIZING_BY_EMA = {1: "fixed_fraction", 2: "kelly", 3: "risk_per_trade", 5: "volat
 CHANGED = ("order_pct", "max_position_pct", "max_exposure_pct")
 """Risk limits that operators change during a run."""
 LATENCIES_MS = (0, 0, 100, 100, 1_000, 5_000, 30_000, 60_000)
+STYLES: tuple[Style, ...] = ("market", "limit", "post_only", "post_only", "limit")
+"""What a seed draws from. Another length or order would change the recorded books and the pinned seeds."""
 MODELS = ("m0", "m1", "m2")
 INPUTS = {ClockTicked, BacklogFound, *(kind for topic in TOPICS if topic.is_input for kind in topic.events)}
 """Event types that have their own sequence number in the journal."""
@@ -459,7 +461,7 @@ def with_routing(scenario: Scenario) -> Scenario:
 
 def styled_scenario_of(seed: int) -> Scenario:
     """Return a scenario with a style. Any 15 seeds in a row have each: alone, routed, and with manual trades."""
-    scenario = with_style(scenario_of(seed), get_args(Style)[seed % 5])
+    scenario = with_style(scenario_of(seed), STYLES[seed % 5])
     return (with_routing if seed % 3 == 1 else with_manual_trades)(scenario) if seed % 3 else scenario
 
 

@@ -10,20 +10,17 @@ from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import continued, outstanding_in
-from quorum.agents.series.evaluate import NO_CODE, Runtime
+from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
 from quorum.schemas.book.execution import ExecutionSettings
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped, ScheduleEnded, TradeApproved
 from quorum.schemas.events.execution import OrderRequested, OrderRole
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.load import load
 from tests.agents.answers import canceled, expired, filled, proposal, rejected
 from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, kill, make_book, make_input, pause, rules
 from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import RISING, fill_all, orders_in, scene_of
-from tests.strategies.rules import rule_book, rule_file
-from tests.streams.accounts import with_account
+from tests.agents.trading import RISING, orders_in, scene_of
 
 
 def started(
@@ -41,73 +38,83 @@ def step(scene: Scene, minute: int, price: float = 100.0) -> list[Event]:
     return scene.send(bar(minute, price), clock(minute))
 
 
-def slices(scene: Scene, first: OrderRequested, price: float = 100.0) -> list[Decimal]:
-    """Fill every slice, and return their quantities."""
-    scene.send(filled(first, 100.0))
-    for minute in range(2, 8):
-        if child := orders_in(step(scene, minute, price)).get("entry"):
-            scene.send(filled(child, price))
-    return [order.quantity for order in all_of(OrderRequested, scene.emitted) if order.role == "entry"]
+def crossed(scene: Scene, limit: OrderRequested, quantity: str, price: float = 100.0) -> list[Event]:
+    """Fill a part of a limit order, and return what follows when it expires."""
+    scene.send(filled(limit, "99.99", quantity))
+    return step(scene, 5, price) + scene.send(expired(limit, 5))
 
 
 @pytest.mark.parametrize(
     ("style", "target", "limit", "post_only"),
-    [("limit", "long", "99.99", False), ("post_only", "short", "100.01", True), ("chase", "long", "99.99", True)],
+    [("limit", "long", "99.99", False), ("post_only", "short", "100.01", True)],
 )
 def test_a_limit_rests_beside_the_price_until_the_end(style: str, target: str, limit: str, *, post_only: bool) -> None:
     entry = started(style, target)[1]["entry"]
     assert (entry.limit_price, entry.post_only, entry.expires_at) == (Decimal(limit), post_only, at(5))
 
 
-@pytest.mark.parametrize(("quantity", "expected"), [("102", [25, 25, 26, 26]), ("27", [10, 17]), ("10", [10])])
-def test_slices_are_whole_lots_above_the_minimum(quantity: str, expected: list[int]) -> None:
-    scene, orders = started("twap", risk={"order_quantity": quantity})
-    assert slices(scene, orders["entry"]) == expected
-    assert only(ScheduleEnded, scene.emitted).reason == "filled"
+@pytest.mark.parametrize("style", ["twap", "chase"])
+def test_an_unknown_style_is_refused(style: str) -> None:
+    with pytest.raises(BookError, match=r"execution\.style"):
+        started(style)
 
 
-def test_slices_shrink_to_max_notional_when_the_price_rises() -> None:
-    scene, orders = started("twap", risk={"max_order_notional": 10_000.0})
-    assert sum(slices(scene, orders["entry"], 110.0)) == 90
+@pytest.mark.parametrize(("quantity", "is_sent"), [("90", True), ("91", False)])
+def test_the_rest_crosses_only_if_it_reaches_the_minimum(quantity: str, *, is_sent: bool) -> None:
+    scene, orders = started("limit", then="cross")
+    answers = crossed(scene, orders["entry"], quantity)
+    assert ("entry" in orders_in(answers), not all_of(ScheduleEnded, answers)) == (is_sent, is_sent)
 
 
-def test_the_unsent_rest_counts_as_exposure_and_all_slices_as_one_order() -> None:
-    scene, orders = started("twap", risk={"max_exposure_pct": 12.0, "max_orders_per_day": 2})
-    scene.send(filled(orders["entry"], 100.0))
-    step(scene, 2)
+def test_the_rest_shrinks_to_max_notional_when_the_price_rises() -> None:
+    scene, orders = started("limit", risk={"max_order_notional": 10_000.0}, then="cross")
+    assert orders_in(crossed(scene, orders["entry"], "25", 110.0))["entry"].quantity == 65
+
+
+def test_the_unsent_rest_counts_as_exposure_and_all_children_as_one_order() -> None:
+    scene, orders = started("post_only", risk={"max_exposure_pct": 12.0, "max_orders_per_day": 2})
+    scene.send(rejected(orders["entry"]))
+    scene.send(rejected(orders_in(step(scene, 2))["entry"]))
     assert only(TradeApproved, scene.send(proposal(2, "long", 100.0, ETH))).quantity == 20
 
 
-def test_a_chase_waits_for_the_cancel_and_sends_only_what_did_not_fill() -> None:
-    scene, first = started("chase")
-    assert step(scene, 2) == []  # it keeps its place in the queue
-    assert cancels(step(scene, 3, 101.0)) == {first["entry"].id}
-    assert not orders_in(step(scene, 4, 102.0) + scene.send(filled(first["entry"], "99.99", "30", 4)))
-    answers = scene.send(canceled(first["entry"], 4))
+def test_the_rest_crosses_once_its_limit_has_ended_and_shares_its_stop_and_target() -> None:
+    scene, first = started("post_only", then="cross")
+    assert step(scene, 2, 101.0) == []  # it keeps its place in the queue
+    assert not orders_in(step(scene, 5, 102.0) + scene.send(filled(first["entry"], "99.99", "30", 5)))
+    answers = scene.send(expired(first["entry"], 5))
     second = orders_in(answers)
-    assert (second["entry"].quantity, second["entry"].limit_price) == (Decimal(70), Decimal("101.98"))
+    assert (second["entry"].quantity, second["entry"].order_type) == (Decimal(70), "market")
     assert (second["stop"].trigger_price, second["target"].trigger_price) == (Decimal("94.99"), Decimal("119.99"))
     assert not cancels(answers)
-    assert cancels(scene.send(expired(second["entry"], 5))) == {second["stop"].id, second["target"].id}
+    assert cancels(scene.send(expired(second["entry"], 6))) == {second["stop"].id, second["target"].id}
+
+
+def test_a_fill_reported_after_its_expiry_ends_the_schedule() -> None:
+    scene, first = started("limit", then="cross")
+    step(scene, 5, 101.0)
+    second = orders_in(scene.send(expired(first["entry"], 5)))["entry"]
+    answers = scene.send(filled(first["entry"], "99.99", "30", 5))
+    assert second.id in cancels(answers)
+    assert only(ScheduleEnded, answers).filled == 30
 
 
 def test_a_fill_reported_after_its_cancel_is_protected_and_a_surplus_is_closed() -> None:
-    scene, first = started("chase")
-    step(scene, 2, 101.0)
-    second = orders_in(scene.send(canceled(first["entry"], 2)))["entry"]
+    scene, first = started("limit")
+    second = orders_in(scene.send(canceled(first["entry"], 2), proposal(2, "long", 100.0, stop_distance=5.0)))["entry"]
     answers = scene.send(filled(first["entry"], "99.99", "30", 2))
-    assert cancels(answers) == {second.id}
+    assert not cancels(answers)
     assert orders_in(answers)["stop"].protects == first["entry"].id
-    answers = scene.send(filled(second, "100.98", "80"), filled(second, "100.98", "20", number=1))
+    answers = scene.send(filled(second, "99.99", "80"), filled(second, "99.99", "20", number=1))
     assert [f"{order.role} {order.quantity}" for order in all_of(OrderRequested, answers)] == ["exit 10", "exit 20"]
     assert only(BreakerTripped, answers).rule == "invariant"
 
 
 @pytest.mark.parametrize(("minute", "price"), [(2, 104.0), (5, 101.0)])
 @pytest.mark.parametrize(("then", "sent"), [("give_up", []), ("cross", ["market"])])
-def test_a_chase_is_bounded_in_distance_and_time(minute: int, price: float, then: str, sent: list[str]) -> None:
-    scene, orders = started("chase", then=then)
-    answers = step(scene, minute, price) + scene.send(canceled(orders["entry"], minute))
+def test_repricing_is_bounded_in_distance_and_time(minute: int, price: float, then: str, sent: list[str]) -> None:
+    scene, orders = started("post_only", then=then)
+    answers = scene.send(rejected(orders["entry"])) + step(scene, minute, price)
     assert [order.order_type for order in all_of(OrderRequested, answers) if order.role == "entry"] == sent
     assert bool(all_of(ScheduleEnded, answers)) != bool(sent)
 
@@ -133,9 +140,9 @@ def test_a_rejected_post_only_order_is_sent_again_with_the_next_step_and_pauses_
         (clock(7), "stale price", []),
     ],
 )
-def test_what_ends_a_schedule_between_two_slices(event: Event, reason: str, closes: list[int]) -> None:
-    scene, orders = started("twap", steps=4, interval_s=180)
-    scene.send(filled(orders["entry"], 100.0))
+def test_what_ends_a_partly_filled_schedule(event: Event, reason: str, closes: list[int]) -> None:
+    scene, orders = started("limit", steps=4, interval_s=180)
+    scene.send(filled(orders["entry"], "99.99", "25"), expired(orders["entry"]))
     answers = scene.send(event) + step(scene, 10)
     assert only(ScheduleEnded, answers).reason == reason
     sent = all_of(OrderRequested, answers)
@@ -144,19 +151,18 @@ def test_what_ends_a_schedule_between_two_slices(event: Event, reason: str, clos
 
 
 def test_a_target_ends_the_schedule_and_its_stop_is_not_requested_again() -> None:
-    scene, first = started("twap")
-    scene.send(filled(first["entry"], 100.0))
-    second = orders_in(step(scene, 2))
-    scene.send(filled(second["entry"], 100.0))
-    assert only(ScheduleEnded, scene.send(filled(first["target"], 120.0, minutes=2))).filled == 50
-    assert scene.send(canceled(first["stop"], 2)) == []  # the other leg of an OCO order
-    assert orders_in(scene.send(canceled(second["stop"], 2)))["stop"].protects == second["entry"].id
+    scene, first = started("limit", then="cross")
+    second = orders_in(crossed(scene, first["entry"], "25"))
+    scene.send(filled(second["entry"], 100.0, "25"))
+    assert only(ScheduleEnded, scene.send(filled(first["target"], 120.0, "25", 5))).filled == 50
+    assert scene.send(canceled(first["stop"], 5)) == []  # the other leg of an OCO order
+    assert orders_in(scene.send(canceled(second["stop"], 5)))["stop"].protects == second["entry"].id
 
 
-def test_a_fill_that_trips_a_breaker_is_not_followed_by_the_slice_that_was_due() -> None:
-    scene, orders = started("twap")
+def test_a_fill_that_trips_a_breaker_ends_the_schedule() -> None:
+    scene, orders = started("limit")
     step(scene, 2)
-    assert only(ScheduleEnded, scene.send(filled(orders["entry"], 40.0, minutes=2))).reason == "breaker invariant"
+    assert only(ScheduleEnded, scene.send(filled(orders["entry"], 40.0, "25", 2))).reason == "breaker invariant"
 
 
 def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
@@ -168,13 +174,3 @@ def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
     changed = make_input(BookChanged, 2, "book", settings="")
     assert only(ScheduleEnded, desk.follow(changed, [changed])).reason == "new settings"
     assert (desk.orders.state.sides, desk.orders.state.due) == ([0, 0], NEVER)
-
-
-@pytest.mark.parametrize("is_real", [False, True])
-def test_a_twap_that_a_real_venue_leaves_mostly_unfilled_raises_an_alert(is_real: bool) -> None:
-    book = rule_book(rule_file("return LONG"), execution={"style": "twap", "steps": 5})
-    scene = Scene(with_account(book) if is_real else book, Runtime(load))
-    fill_all(scene, scene.send(clock(0), bar(1, 100), clock(1)))
-    answers = scene.send(bar(7, 100), clock(7))
-    assert only(ScheduleEnded, answers).reason == "its time is up"
-    assert len(all_of(AlertRaised, answers)) == is_real

@@ -21,7 +21,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, proposal
+from tests.agents.answers import filled, proposal, rejected
 from tests.agents.builders import BTC, ETH, bar, clock, confirm, make_book, make_input, pause, quote, rules, trade
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.test_running import Stage
@@ -288,26 +288,27 @@ def test_the_tighter_collar_limits_an_entry_but_no_exit(target: str, limit: str)
     assert orders_in(scene.send(filled(entry, 100.0), proposal(9, "flat", 100.0)))["exit"].order_type == "market"
 
 
-def test_a_twap_is_one_open_order_and_ends_at_its_collar() -> None:
-    scene = scene_with({"collar_last_bps": 50, "max_open_orders": 1}, execution={"style": "twap"})
-    scene.send(filled(orders_in(scene.send(proposal(1, "long", 100.0)))["entry"], 100.0))
+def test_a_schedule_is_one_open_order_and_ends_at_its_collar() -> None:
+    execution = {"style": "post_only", "offset_bps": 0, "max_chase_bps": 100}
+    scene = scene_with({"collar_last_bps": 50, "max_open_orders": 1}, execution=execution)
+    scene.send(rejected(orders_in(scene.send(proposal(1, "long", 100.0)))["entry"]))
     assert outcome(scene.send(proposal(1, "long", 100.0, ETH))) == "too many open orders: max_open_orders"
     second = orders_in(scene.send(bar(2, 100.5), clock(2)))["entry"]
     assert second.limit_price == Decimal("100.5")
-    answers = scene.send(filled(second, 100.5), bar(3, 100.51), clock(3))
+    answers = scene.send(rejected(second), bar(3, 100.51), clock(3))
     assert only(ScheduleEnded, answers).reason == "outside the price collar"
 
 
 # Other ways in
 
 
-@pytest.mark.parametrize("way", ["manual", "confirmed", "routed", "twap"])
+@pytest.mark.parametrize("way", ["manual", "confirmed", "routed", "limit"])
 @pytest.mark.parametrize(
     ("risk", "expected"),
     [(group(15), "50 groups.majors"), ({"max_open_orders": 1}, "too many open orders: max_open_orders")],
 )
 def test_every_kind_of_entry_passes_the_table(way: str, risk: dict[str, Any], expected: str) -> None:
-    execution = {"route": way == "routed", "style": "twap" if way == "twap" else "market"}
+    execution = {"route": way == "routed", "style": "limit" if way == "limit" else "market"}
     scene = scene_with(risk | {"manual_trades": way != "routed"}, names=(BTC, BTC_Y, ETH), execution=execution)
     event: Event = proposal(1, "long", 100.0)
     if way in ("manual", "confirmed"):

@@ -93,7 +93,7 @@ def test_a_resting_entry_expires_at_the_close_and_its_stop_does_not() -> None:
     assert (orders["entry"].expires_at, orders["stop"].expires_at) == (at(3) - 1, 0)
 
 
-@pytest.mark.parametrize("style", ["twap", "limit", "chase"])
+@pytest.mark.parametrize("style", ["limit", "post_only"])
 def test_a_schedule_ends_at_the_close(style: str) -> None:
     scene = scene_with(BRIEF, execution={"style": style, "then": "cross"})
     child = orders_in(scene.send(proposal(1, "long", 100.0)))["entry"]

@@ -1,4 +1,4 @@
-"""A veto holds whatever an entry has waited for: a person, a backlog, its next slice or a slower question."""
+"""A veto holds whatever an entry has waited for: a person, a backlog, its limit order or a slower question."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested, ConsensusFail
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.strategies.load import load
-from tests.agents.answers import verdict
+from tests.agents.answers import expired, verdict
 from tests.agents.builders import BTC, backlog, bar, clock, confirm, news
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import fill_all
@@ -69,26 +69,18 @@ def test_a_person_is_asked_again_after_a_veto() -> None:
 
 
 @EITHER_VOTE
-def test_a_slice_waits_for_the_vote_on_its_bar(action: str, count: int) -> None:
-    scene = scene_of(execution={"style": "twap", "steps": 3})
-    fill_all(scene, step(scene, 4))
-    answer(scene, step(scene, 5), action, 5.01)
+def test_the_rest_of_a_limit_waits_for_the_vote_on_its_bar_before_it_crosses(action: str, count: int) -> None:
+    scene = scene_of(execution={"style": "limit", "steps": 1, "then": "cross"})
+    limit = only(OrderRequested, step(scene, 4))
+    answer(scene, step(scene, 5) + scene.send(expired(limit, 5)), action, 5.01)
     assert entries(scene) == 1 + count
 
 
 def test_a_schedule_that_starts_during_a_vote_is_not_proposed_again() -> None:
-    scene = scene_of(execution={"style": "twap"}, risk={"confirm_above_notional": 10})
+    scene = scene_of(execution={"style": "limit"}, risk={"confirm_above_notional": 10})
     request = only(ConfirmationRequested, step(scene, 4))
     asked = scene.send(clock(5), confirm(5.001, request.id))
     assert not all_of(ConfirmationRequested, answer(scene, asked, "BUY", 5.01))
-
-
-@EITHER_VOTE
-def test_a_slice_is_sent_although_its_vote_outlasts_the_schedule(action: str, count: int) -> None:
-    scene = scene_of(execution={"style": "twap", "steps": 13, "interval_s": 5})
-    fill_all(scene, step(scene, 4))
-    answer(scene, step(scene, 5), action, 5.09)
-    assert entries(scene) == 1 + count
 
 
 @EITHER_VOTE

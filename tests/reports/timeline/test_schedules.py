@@ -11,13 +11,14 @@ from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TradeRequested
-from tests.agents.answers import filled
+from tests.agents.answers import expired, filled
 from tests.agents.builders import BTC, bar, clock, make_book, make_input
 from tests.agents.trading import orders_in
 
 
-def test_a_twap_is_working_between_its_slices_and_its_stops_have_one_level() -> None:
-    book = make_book(execution={"style": "twap", "steps": 2}, risk={"manual_trades": True}, strategy={"stop_atr": 2.0})
+def test_an_entry_is_working_between_its_children_and_its_stops_have_one_level() -> None:
+    execution = {"style": "limit", "steps": 1, "offset_bps": 0, "then": "cross"}
+    book = make_book(execution=execution, risk={"manual_trades": True}, strategy={"stop_atr": 2.0})
     desk, timeline = Desk(book), Timeline(book)
 
     def send(event: Event) -> list[Event]:
@@ -30,7 +31,9 @@ def test_a_twap_is_working_between_its_slices_and_its_stops_have_one_level() -> 
     for minute in range(1, 5):
         send(bar(minute, 100.0, 101.0, 99.0))
     request = make_input(TradeRequested, 4, "book", operator="ann", instrument=BTC, target="long")
-    send(filled(orders_in(send(request))["entry"], 100.0))
+    limit = orders_in(send(request))["entry"]
+    send(filled(limit, 100.0, "50"))
+    send(expired(limit, 5))
     assert order_of(timeline, request).status == "working"
     assert "execution.style" in [each.setting for each in why_not(timeline, timeline.last_seq).instruments[BTC]]
     send(filled(orders_in(send(clock(5)))["entry"], 101.0))

@@ -62,11 +62,11 @@ def expected(rows: list[tuple[str, int, Row]]) -> list[Row]:
     found = []
     for kind, _, row in rows:
         key, number, occurred_at, observed_at, *values = row
-        detail = values[5] if kind == "bars" else ["trades", "quotes"].index(kind)
+        length = values[5] if kind == "bars" else 0
         rank = 4 if kind == "bars" else 3
         code = next(code for code, name in KINDS.items() if name == kind)
         padded = (*map(float, values), *[0.0] * (6 - len(values)))
-        place = (observed_at, rank, instruments.index(key), number, detail)
+        place = (observed_at, rank, instruments.index(key), length, number, kind == "quotes")
         found.append((place, (code, key, number, occurred_at, observed_at, *padded)))
     return [row for _, row in sorted(found)]
 

@@ -62,7 +62,13 @@ KEYS = {"QUORUM_VENUE_BINANCE_KEY": "test-key", "QUORUM_VENUE_BINANCE_SECRET": "
 PATIENCE_S = 180.0
 KILLS_PER_BOOK = 25
 FORKS = multiprocessing.get_context("forkserver")
-PRELOADED = ("cli.live.parts", "cli.live.terminal", "api.page", "streams.hosting.embedded", "connectors.exchanges")
+PRELOADED = (
+    "cli.live.optional_parts",
+    "cli.live.paper_dashboard",
+    "api.embedded_server",
+    "streams.hosting.embedded",
+    "connectors.lazy_ccxt",
+)
 MAX_GROWTH, MAX_RESTART_S, MAX_P99_MS = 1.05, 5, 10
 EVENTS_PER_S, WARM_S, MEASURED_S = 1_000, 30, 60
 WEEK_CLOCK = [time.time_ns() // NS_PER_MIN * NS_PER_MIN - 7 * NS_PER_DAY]

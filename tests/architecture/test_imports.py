@@ -82,7 +82,10 @@ def test_detects_an_import_cycle() -> None:
 
 def dependencies(found: Sequence[Source]) -> dict[str, set[str]]:
     """Return, for each module, the other modules that it imports anywhere in the file."""
-    modules = {f"quorum.{source.path.removesuffix('.py').replace('/', '.')}": source for source in found}
+    modules = {
+        f"quorum.{source.path.removeprefix('quorum/').removesuffix('.py').replace('/', '.')}": source
+        for source in found
+    }
     return {
         module: {
             other

@@ -20,7 +20,7 @@ UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
     pyarrow.acero pyarrow.dataset unittest
-    agents.indicators api connectors.inspection connectors.models replay.audit replay.sweep research testkit
+    agents.indicators api archive.inspection connectors.models replay.audit research testkit
     streams strategies.compile strategies.load strategies.model.predictor
     """.split()
 )

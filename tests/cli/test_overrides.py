@@ -120,7 +120,7 @@ def test_each_applied_book_is_sent_or_named(
     monkeypatch.setattr("quorum.streams.ops.commands.command", command)
     monkeypatch.setattr("quorum.cli.live.books.changes_of", lambda _log, _registry, books: books)
     monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
-    for name in ("cli.live.books.log_of", "cli.cluster.log_of", "streams.journal.registry.loaded_registry"):
+    for name in ("cli.live.books.log_of", "cli.live_connection.log_of", "streams.journal.registry.loaded_registry"):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=Mock(books=[], retired=set())))
     for name in "abc":
         (tmp_path / f"{name}.yaml").write_text(f"name: {name}\ninstruments: [{{id: A/USD@x}}]", encoding="utf-8")

@@ -124,7 +124,11 @@ def test_the_book_of_a_run_cannot_name_a_file_next_to_it() -> None:
 def test_commands_that_run_a_book_allow_its_files_without_keys(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     import_module("quorum.streams.live")  # first, so that no module imports a mock and keeps it
     import_module("quorum.streams.ops.changes")
-    for name in ("cli.cluster.cluster", "streams.kafka.admin.create_topics", "streams.monitoring.logs.configure"):
+    for name in (
+        "cli.live_connection.cluster",
+        "streams.kafka.admin.create_topics",
+        "streams.monitoring.logs.configure",
+    ):
         monkeypatch.setattr(f"quorum.{name}", Mock())
     monkeypatch.setattr("quorum.streams.ops.changes.Start.requests", Mock(return_value=[]))
     monkeypatch.setattr("quorum.streams.journal.registry.Registry.load", Mock())

@@ -64,9 +64,9 @@ BUGS = {
     "commits-past-open-request": Bug(
         "gateway", 7, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
     ),
-    "forgets-spending": Bug("gateway", 11, "streams.models.calls", "            account.budget.apply(call)\n", ""),
+    "forgets-spending": Bug("gateway", 11, "streams.models.call_logs", "            account.budget.apply(call)\n", ""),
     "calls-before-logging": Bug(
-        "gateway", 7, "streams.models.calls", "if isinstance(event, ModelCallStarted):", "if self.failure:"
+        "gateway", 7, "streams.models.call_logs", "if isinstance(event, ModelCallStarted):", "if self.failure:"
     ),
     "repeats-fills": Bug("executor", 11, "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
     "takes-repeated-order": Bug(

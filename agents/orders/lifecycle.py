@@ -221,16 +221,20 @@ def _is_closed(orders: Orders, entry_id: str) -> bool:
 
 
 def _transition(orders: Orders, event: OrderAnswer, order: Order | None) -> Order | None:
-    """Apply a venue event to its order. Return None if the table of transitions does not allow it."""
-    status = TRANSITIONS.get((order.status, type(event))) if order else None
-    if order is None or status is None:
+    """Apply a venue event to its order. Return None if the table of transitions does not allow it.
+
+    A fill counts even then, as it does in the accounts. Otherwise its stop would seem to protect nothing.
+    """
+    if order is None:
         return None
     if type(event) is OrderFilled:
         order.filled = add(order.filled, event.quantity)
         if order.protects and (entry := orders.state.known(order.protects)):
             entry.closed = add(entry.closed, event.quantity)
-        if order.filled >= order.quantity:
-            status = "filled"
+    if (status := TRANSITIONS.get((order.status, type(event)))) is None:
+        return None
+    if type(event) is OrderFilled and order.filled >= order.quantity:
+        status = "filled"
     order.status = status
     if status in DONE and event.order in orders.state.working:
         _finish(orders, event.order)

@@ -90,13 +90,14 @@ def test_the_rest_crosses_once_its_limit_has_ended_and_shares_its_stop_and_targe
     assert cancels(scene.send(expired(second["entry"], 6))) == {second["stop"].id, second["target"].id}
 
 
-def test_a_fill_reported_after_its_expiry_ends_the_schedule() -> None:
+def test_a_fill_reported_after_its_expiry_is_protected_and_ends_the_schedule() -> None:
     scene, first = started("limit", then="cross")
     step(scene, 5, 101.0)
     second = orders_in(scene.send(expired(first["entry"], 5)))["entry"]
     answers = scene.send(filled(first["entry"], "99.99", "30", 5))
     assert second.id in cancels(answers)
     assert only(ScheduleEnded, answers).filled == 30
+    assert orders_in(answers)["stop"].id not in cancels(answers)
 
 
 def test_a_fill_reported_after_its_cancel_is_protected_and_a_surplus_is_closed() -> None:

@@ -19,7 +19,7 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.agents.scenarios.test_breaker_table import CASES
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
+from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of
 from tests.tiers import sized
 
 SEEDS = range(100)
@@ -36,6 +36,14 @@ def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
     """`python -m benchmarks.hostile --runs 1 --show --seed SEED` prints every event of a failed run."""
     finished = came_of(seed)
     assert violations(finished.scenario.book, finished.events) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(sized(15, nightly=200)))
+def test_the_invariants_hold_without_a_tick_size(seed: int) -> None:
+    scenario = managed_scenario_of(seed)
+    book = replace(scenario.book, instruments=tuple(replace(x, tick_size=None) for x in scenario.book.instruments))
+    assert violations(book, run(scenario._replace(book=book)).events) == []
 
 
 @pytest.mark.slow

@@ -170,8 +170,11 @@ def test_a_trade_is_confirmed_once_through_its_link(
     settings = {"name": "btc", "instruments": [{"id": BTC}], "risk": risk, "operators": operators}
     (tmp_path / "btc.yaml").write_text(yaml.safe_dump(settings))
     book = load_book(tmp_path / "btc.yaml")
-    patient = "from quorum.connectors import serving; from quorum.streams.alerts import links; "
-    with closing(Session(kafka, tmp_path, f"{patient}serving.CUT_S = links.WAIT_S = {PATIENCE_S}")) as session:
+    patient = (
+        "from quorum.connectors import bounded_http_server; from quorum.streams.alerts import confirmation_links; "
+        f"bounded_http_server.CUT_S = confirmation_links.WAIT_S = {PATIENCE_S}"
+    )
+    with closing(Session(kafka, tmp_path, patient)) as session:
         session.books = [tmp_path / "btc.yaml"]
         worker = session.start("live", "--executor=none", "--alerts", routes)
         session.wait_for_clocks(book)

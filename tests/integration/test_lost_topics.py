@@ -88,7 +88,9 @@ def test_a_book_keeps_its_limits_after_books_was_lost(kafka: Kafka, session: Ses
 
 @pytest.mark.nightly
 def test_a_worker_names_a_missing_topic_that_it_has_not_needed_yet(kafka: Kafka, session: Session) -> None:
-    desk = session.spawn("ops", "worker", "desk", prelude="from quorum.streams.kafka import denials; denials.EVERY_S=1")
+    desk = session.spawn(
+        "ops", "worker", "desk", prelude="from quorum.streams.kafka import access_errors; access_errors.EVERY_S=1"
+    )
     session.wait_for("it runs", lambda: "started" in session.log_of(desk))
     delete_topics(kafka, ["portfolio"])
     session.wait_for("it is named", lambda: f"no topic {kafka.name('portfolio')};" in session.log_of(desk))

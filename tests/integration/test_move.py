@@ -62,7 +62,7 @@ from quorum.streams import move_to_kafka
 from quorum.streams.embedded import store
 live.ROLES, store.PAGE = (), 50
 def die_after(name, calls=1, when=lambda *_: True):
-    owner = moving.Move if name.startswith("_") else moving
+    owner = move_to_kafka.Move if name.startswith("_") else move_to_kafka
     real, left = getattr(owner, name), [calls]
     def fatal(*given):
         real(*given)

@@ -30,7 +30,7 @@ nav:
           - books.md
           - strategies.md
           - porting.md
-      - portfolios.md
+          - portfolios.md
           - comparing.md
           - explaining.md
           - experiments.md

@@ -3,6 +3,7 @@ from __future__ import annotations
 import gzip
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pyarrow as pa
@@ -180,6 +181,15 @@ def test_rejects_different_rows_with_the_same_id(tmp_path: Path) -> None:
     write(tmp_path, "bars", table("bars", [bar(BTC, 3, close=100.5)]), "b")
     with pytest.raises(ArchiveError, match=rf"two rows with the id {BTC}/bar60/\d+ differ"):
         sequence(open_archive(tmp_path, book(BTC)))
+
+
+def test_abandoned_frames_wait_for_no_thread(tmp_path: Path) -> None:
+    """The garbage collector may drop them while a thread starts, where a join would never return."""
+    frames = open_archive(archive(tmp_path, bars=[bar(BTC, minute) for minute in range(5)]), book(BTC)).frames(1)
+    next(frames)
+    with patch("threading.Thread.join") as join:
+        del frames
+    assert not join.called
 
 
 def test_bars_of_different_intervals_are_not_duplicates(tmp_path: Path) -> None:

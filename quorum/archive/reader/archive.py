@@ -10,6 +10,7 @@ import heapq
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import cached_property
 from hashlib import sha256
 
@@ -155,7 +156,7 @@ class Archive:
         read, coarse_bars = 0, CoarseBarFilter(self._book)
         has_ticks = any(file.kind != "bars" for file in self._market_files())
         # Bars are read fast enough by one thread. With two, the allocator keeps up to 30 MB more.
-        with ThreadPoolExecutor(2 if has_ticks else 1, "archive") as pool:
+        with _reading_threads(2 if has_ticks else 1) as pool:
             for merged in map(coarse_bars.apply, dedup.read(lambda: merge(self._streams(pool)))):
                 read += len(merged)
                 if read >= SAMPLE_ROWS and len(merged):
@@ -324,6 +325,20 @@ class Archive:
                 known = file_sha256(opened.path)
         self._digests[file.name] = known
         return known
+
+
+@contextmanager
+def _reading_threads(count: int) -> Iterator[ThreadPoolExecutor]:
+    """Yield a pool whose threads end after the block, but are not waited for.
+
+    The garbage collector may close an abandoned generator anywhere, even while `threading` holds the lock that joining
+    a thread needs.
+    """
+    pool = ThreadPoolExecutor(count, "archive")
+    try:
+        yield pool
+    finally:
+        pool.shutdown(wait=False)
 
 
 def archived_inputs(source: Archive) -> Generator[Event]:

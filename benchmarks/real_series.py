@@ -6,6 +6,8 @@ The rule is long with all equity while the close is above its mean of 50 bars, a
 The loop shares no code with Quorum, and takes only the lot size from the book. The last column shows what whole lots
 changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
 
+EEM misses by 0.8 %. It lacks many sessions before 2003, and an entry expires there while the loop's waits.
+
 It reads the real data, and the clones that `python -m tests.clones` lists.
 """
 
@@ -43,9 +45,8 @@ NO_COSTS_OR_LIMITS = """
     venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 venue.max_volume_pct=null
     risk.order_pct=100 risk.max_position_pct=300 risk.max_exposure_pct=300
     breakers.max_drawdown_pct=null breakers.max_daily_loss_pct=null breakers.max_losing_streak=null
-    breakers.flash_move_pct=null risk.max_price_age_s=4000000
+    breakers.flash_move_pct=null
 """.split()
-"""The last one lets an entry wait for the next bar, as in the loop. EEM lacks many sessions before 2003."""
 PRICES = ("open", "high", "low", "close")
 
 

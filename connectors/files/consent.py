@@ -139,7 +139,7 @@ def _ask(files: list[Path], code: Code) -> None:
 
 
 def _report(files: list[Path]) -> None:
-    """Say once that files run without keys, unless the user has none."""
+    """Print one warning that these files run without keys, if any keys were withheld."""
     if WITHHELD and not _reported.issuperset(files):
         _reported.update(files)
         names = ", ".join(each.name for each in files)

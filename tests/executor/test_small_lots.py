@@ -76,7 +76,7 @@ class Adding(Case):
         self.move(50_000, 3)
 
     def move(self, price: int, seconds: int = 30) -> None:
-        """Tell the desk of no trades, which would make bars for the rule."""
+        """Move the venue's price and advance the clock. The desk gets no trades, so the rule sees no new bars."""
         self.engine.set_price(BTC, D(price), price + D("0.01"))
         for _ in range(seconds):
             self.tell(ClockTicked, "book")

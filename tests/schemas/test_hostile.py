@@ -121,9 +121,9 @@ BAD_FIELDS = [
     (swapped(TWEET, '"satoshi"', '"a\\u202eb"'), "TweetPosted", "author", "holds U+202E at 1"),
     (swapped(TWEET, '"satoshi"', '"\\ud800"'), "record", "", "not JSON: JSON is malformed"),
     (swapped(TWEET, '"satoshi"', '"\\udc00"'), "record", "", "not JSON: JSON is malformed"),
-    (swapped(TWEET, '"satoshi"', b'"\xff"'), "TweetPosted", "", "UTF-8"),
-    (swapped(TWEET, '"satoshi"', b'"\xed\xa0\x80"'), "TweetPosted", "", "UTF-8"),
-    (swapped(TWEET, '"satoshi"', b'"\xc0\x80"'), "TweetPosted", "", "UTF-8"),
+    (swapped(TWEET, '"satoshi"', b'"\xff"'), "TweetPosted", "", "Invalid UTF-8 encoded string"),
+    (swapped(TWEET, '"satoshi"', b'"\xed\xa0\x80"'), "TweetPosted", "", "Invalid UTF-8 encoded string"),
+    (swapped(TWEET, '"satoshi"', b'"\xc0\x80"'), "TweetPosted", "", "Invalid UTF-8 encoded string"),
     (swapped(TWEET, '"satoshi"', b'"\n"'), "record", "", "not JSON: JSON is malformed: invalid character"),
 ]
 

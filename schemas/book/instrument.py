@@ -45,7 +45,15 @@ class Instrument(Section, frozen=True, kw_only=True):
     min_notional: Amount = Decimal(10)
     """Smallest order, in the quote currency."""
     multiplier: Annotated[Decimal, within(1e-9, 1e9)] = Decimal(1)
-    """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
+    """Value of one unit of quantity per unit of price: 1 for most spot, 0.01 for a stock in pence, 50 for ES."""
+    volume: Literal["units", "notional", "ticks", "none"] = "units"
+    """What its data's volumes and sizes count: shares or contracts, money, price changes, or nothing. Only the first
+    two limit a simulated fill."""
+    price_limits_pct: tuple[Annotated[float, within(0.1, 100)], ...] = ()
+    """The daily price limits that the exchange may apply, in percent of the previous close: `[5, 10]` in Shanghai.
+    Nothing is bought while the price is locked at the upper limit, or sold while it is locked at the lower one."""
+    same_day_sale: bool = True
+    """Allow a sale on the day of the purchase. It is false for Chinese A shares."""
     shortable: bool = True
     """Allow short positions. With false, the book is long or flat."""
     calendar: Annotated[str, Meta(max_length=40)] = ""

@@ -299,8 +299,11 @@ def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[s
     if instrument.kind != "future":
         if instrument.expiry or instrument.roll_to:
             yield "kind", "only a future has `expiry` and `roll_to`; set `kind: future`"
-    elif not instrument.expires_at:
-        yield "expiry", "a future needs the time at which it stops trading, such as 2024-03-15T13:30:00Z"
+    elif instrument.expiry and not instrument.expires_at:
+        yield "expiry", f"{instrument.expiry} is not a time such as 2024-03-15T13:30:00Z"
+    elif not instrument.expiry and (instrument.roll_to or (book.accounts and instrument.traded)):
+        which = "that rolls" if instrument.roll_to else "in a real account"
+        yield "expiry", f"a future {which} needs the time at which it stops trading, such as 2024-03-15T13:30:00Z"
     elif instrument.roll_to and not any(
         other.id == instrument.roll_to and other.closes_at > instrument.closes_at for other in book.instruments
     ):

@@ -77,7 +77,7 @@ class Instrument(Section, frozen=True, kw_only=True):
             description="a time such as 2024-03-15T13:30:00Z",
         ),
     ] = ""
-    """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`."""
+    """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`. Empty is a continuous future, which never ends."""
     close_before_expiry_min: Minutes = 1440
     """How long before its expiry a future is closed and no longer entered, in minutes."""
     roll_to: Annotated[str, Meta(max_length=100)] = ""

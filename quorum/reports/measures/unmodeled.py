@@ -271,7 +271,7 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
     is_open = holdings.was_held(last + NS_PER_MIN)  # the last bar's fills may come a little after it
-    if is_listed and market.end - last > usual and (is_open or market.instrument.kind != "future"):
+    if is_listed and market.end - last > usual and (is_open or not market.instrument.expiry):
         yield "ended", _days([last]) + ", with a position open" * is_open
     if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
         yield "stuck", f"since {_days([holdings.exit_at])}"

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import argparse
 import hashlib
-import json
 import os
 import subprocess
 import sys
@@ -25,6 +24,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
+import orjson
 from pyarrow.csv import read_csv
 
 import quorum
@@ -41,7 +41,10 @@ PRICE_TOLERANCE = 1e-7
 HOUR, DAY = 3_600, 86_400
 STOCK = {"calendar": "XNYS", "lot_size": 1}
 COIN = {"calendar": "24/7"}
-ETH_BESIDE_BTC = [{"id": "ETH/USD@x", "tick_size": 1e-8, **COIN}, {"id": "BTC/USD@x", "traded": False, **COIN}]
+ETH_BESIDE_BTC = [
+    {"id": "ETH/USD@x", "tick_size": 1e-8, "volume": "none", **COIN},
+    {"id": "BTC/USD@x", "traded": False, **COIN},
+]
 KNOWN = {"atr_trailing": 13, "market_filter": 2}
 """Numbers of fills that only one side has. docs/porting.md explains them, and any other number fails the benchmark."""
 CONTROLS = {"atr_trailing": "backtesting"}
@@ -138,10 +141,12 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
         "name": "port",
         "cash": 1_000_000,
         "mark_every_min": 1_440,
-        "instruments": [{"id": id_of(symbol), "tick_size": 1e-8, **port.instrument} for symbol in symbols],
+        "instruments": [
+            {"id": id_of(symbol), "tick_size": 1e-8, "volume": "none", **port.instrument} for symbol in symbols
+        ],
         "features": {"bar_s": port.bar_s},
         "risk": {"max_position_pct": 200, "max_exposure_pct": 200, "max_price_age_s": 2 * port.bar_s},
-        "venue": costs | {"max_volume_pct": None},
+        "venue": costs,
     }
     changes: dict[str, Any] = {"risk": {"order_quantity": 8}, "rule": port.name, "archive": archive, **port.book}
     with warnings.catch_warnings(action="ignore", category=quorum.CaveatWarning):
@@ -179,7 +184,7 @@ def differences(ours: list[Fill], theirs: list[Fill]) -> list[tuple[Fill, str]]:
 
 def read_fills(folder: Path) -> list[Fill]:
     """Read the fills of an original."""
-    return merged(Fill(*row) for row in json.loads((folder / "fills.json").read_text("utf-8")))
+    return merged(Fill(*row) for row in orjson.loads((folder / "fills.json").read_bytes()))
 
 
 def compare(port: Port, archive: Path, *, lists_fills: bool) -> int:
@@ -187,7 +192,7 @@ def compare(port: Port, archive: Path, *, lists_fills: bool) -> int:
     folder = original(port.module, port.name)
     files = sorted(folder.glob("*.csv"))
     if (signal := folder / "signal.json").exists():
-        frames = {"bars": read_csv(files[0]), "signal": json.loads(signal.read_text("utf-8"))}
+        frames = {"bars": read_csv(files[0]), "signal": orjson.loads(signal.read_bytes())}
         port = port._replace(book=frames | {"rule": None, "archive": None})
     else:
         import_files(files, archive)

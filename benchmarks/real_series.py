@@ -42,7 +42,7 @@ def wanted(bar, last, mean=sma({BARS})):
     return LONG if bar.close > mean * {MARGIN} else FLAT
 """
 NO_COSTS_OR_LIMITS = """
-    venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 venue.max_volume_pct=null
+    venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 instruments.0.volume=none
     risk.order_pct=100 risk.max_position_pct=300 risk.max_exposure_pct=300
     breakers.max_drawdown_pct=null breakers.max_daily_loss_pct=null breakers.max_losing_streak=null
     breakers.flash_move_pct=null

@@ -46,7 +46,7 @@ class Exchange(Protocol):
 
     @property
     def lacking_data(self) -> dict[str, object]:
-        """Where it has had to do without market data, as facts of a run."""
+        """Where it lacked market data or kept orders waiting, as facts of a run."""
 
     @property
     def doubt(self) -> float:

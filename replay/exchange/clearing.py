@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from math import inf
 
+from quorum.agents.common.actions import book_action
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR, QUOTE
@@ -30,9 +31,11 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
+from quorum.replay.exchange.market_rules import day_offset_ns
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
 from quorum.schemas.events.market import FundingSettled
 
@@ -47,9 +50,12 @@ class Clearing:
 
     def __init__(self, book: Book, costs: list[Costs], state: ExchangeState) -> None:
         """Continue from `state`. Call `review` next."""
-        self.book, self.costs, self.state, self.tape = book, costs, state, Tape(state.seen)
+        self.book, self.costs, self.state = book, costs, state
         self.latency_ns = book.venue.latency_ms * NS_PER_MS
         self.rates, self.calendars = Rates(book), calendars(book)
+        markets = zip(book.instruments, self.calendars, strict=True)
+        offsets = [day_offset_ns(calendar) if each.price_limits_pct else NEVER for each, calendar in markets]
+        self.tape = Tape(state.seen, offsets)
         self.contracts = [k for k, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
         self.watched: dict[int, tuple[int, Bounds]] = {}
@@ -61,12 +67,42 @@ class Clearing:
             return subtract(self.book.cash, self.state.net_outflow)
         return self.state.foreign_cash.get(currency, ZERO)
 
-    def pay(self, currency: str, amount: Decimal) -> None:
-        """Take an amount from the cash in one currency."""
+    def pay(self, currency: str, amount: Decimal, financed: Decimal = ZERO, rate: Decimal | None = None) -> None:
+        """Pay an amount in one currency; see `debits`."""
+        state = self.state
+        if currency != self.rates.home:
+            amount, abroad = self.debits(currency, amount, financed, rate)
+            state.foreign_cash = state.foreign_cash | {currency: subtract(self.balance(currency), abroad)}
+        state.net_outflow = add(state.net_outflow, amount)
+
+    def debits(
+        self, currency: str, amount: Decimal, financed: Decimal, rate: Decimal | None
+    ) -> tuple[Decimal, Decimal]:
+        """Return what a payment takes from the book's own cash, and what it takes from a foreign balance.
+
+        Its `financed` part is never exchanged. Without a `rate`, the last one applies.
+        """
         if currency == self.rates.home:
-            self.state.net_outflow = add(self.state.net_outflow, amount)
-        else:
-            self.state.foreign_cash = self.state.foreign_cash | {currency: subtract(self.balance(currency), amount)}
+            return amount, ZERO
+        if not self.rates.exchanges:
+            return ZERO, amount
+        rate = rate or self.rates.of(currency, self.tape.read().last_price)
+        return converted(subtract(amount, financed), rate), financed
+
+    def rate_of_fill(self, k: int, price: Decimal, at: int | None = None) -> Decimal | None:
+        """Return the rate for a fill at a time, or else now; None in the book's currency. A pair converts itself.
+
+        A pair's bar that ends with the instrument's does not count, so it does not matter which of them comes first.
+        """
+        if not (currency := self.rates.foreign.get(k)):
+            return None
+        seen = self.tape.read()
+        until = NEVER if at is None else min(at, seen.last_at.item(k) - 1)
+        prices = {
+            pair: (seen.earlier_price if seen.last_at[pair] > until else seen.last_price)[pair] or seen.last_price[pair]
+            for pair, _ in self.rates.legs[currency]
+        }
+        return plain(self.rates.of(currency, prices | {k: float(price)})) or None
 
     def cash(self) -> Decimal:
         """Return the cash in all currencies, at the last rates."""
@@ -137,14 +173,23 @@ class Clearing:
         if fill.side == "sell":
             notional = notional.copy_negate()
         own.share_out(protects or fill.order, change, fill.price)
+        before = self.rates.financed(k, own)
         change_position(own, change, notional)
-        self.pay(self.rates.currency(k), add(notional, fill.fee))
+        financed = subtract(self.rates.financed(k, own), before)
+        self.pay(self.rates.currency(k), add(notional, fill.fee), financed, fill.rate)
         own.known_at = fill.observed_at
         if self.book.instruments[k].kind != "spot":
             own.fills = _with_fill(own.fills, fill.occurred_at, change)
             own.last_fill = fill.id
             if fill.liquidity == "taker" and (change > ZERO) == (own.quantity > ZERO):
                 own.entered_at = fill.occurred_at
+
+    def record_action(self, k: int, action: ActionApplied) -> None:
+        """Book a corporate action in the `k`-th instrument."""
+        own = self.state.held[k]
+        before = self.rates.financed(k, own)
+        book_action(own, action)
+        self.pay(self.rates.currency(k), action.cash.copy_negate(), subtract(self.rates.financed(k, own), before))
 
     def fund(self, k: int, rate: FundingSettled) -> list[Event]:
         """Charge a rate on the position that was held at its time. A rate that is repeated is ignored."""
@@ -257,6 +302,7 @@ class Clearing:
             price=plain(held.price),
             fee=plain(quantize(fee, FEE_STEP)),
             leaves_quantity=ZERO,
+            rate=self.rate_of_fill(k, held.price),
         )
         self.record(k, fill, _notional(held))
         own.quantity = ZERO  # not 0.000, which a refusal would print
@@ -273,6 +319,11 @@ def _with_fill(fills: tuple[tuple[int, Decimal], ...], at: int, change: Decimal)
 def change_by(fill: OrderFilled) -> Decimal:
     """Return by how much a fill changes the position."""
     return fill.quantity if fill.side == "buy" else fill.quantity.copy_negate()
+
+
+def spent_on(fill: OrderFilled, multiplier: Decimal) -> Decimal:
+    """Return what a fill costs with its fee, in the quote currency; negative for a sale."""
+    return add(multiply(multiply(change_by(fill), fill.price), multiplier), fill.fee)
 
 
 def traded_at(fill: OrderFilled, row: Moment) -> int:

@@ -95,7 +95,8 @@ class Costs:
         """What slippage multiplies a price by."""
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
         self._slippage_bps, self._overrun_pct = venue.slippage_bps, venue.stop_overrun_pct
-        self.share = ZERO if venue.max_volume_pct is None else percent_of(ONE, exact(venue.max_volume_pct))
+        pct = venue.max_volume_pct if instrument.has_volume else None
+        self.share = ZERO if pct is None else percent_of(ONE, exact(pct))
         """Part of a row's size that the book may take; 0 if there is no cap."""
 
     def price(self, order: Working, hit: Hit, row: Moment, at: int, /) -> Decimal:
@@ -178,9 +179,12 @@ class Costs:
     def capped(self, quantity: Decimal, side: Side, moment: Moment, traded: Decimal) -> Decimal:
         """Limit a quantity to the book's share of a row, less what it has `traded`, in whole lots.
 
-        The size of a row is a bar's volume, a trade's size, or the quoted size that the order would take.
+        The size of a row is a bar's volume, a trade's size, or the quoted size that the order would take. A bar
+        without volume sets no limit: unless it is a suspension, which fills nothing anyway, its volume is missing.
         """
         size = moment.values[4 if moment.kind == BAR else 1 if moment.kind == TRADE else 3 if side == "buy" else 2]
+        if not size and moment.kind == BAR:
+            return quantity
         limit = subtract(multiply(exact(size), self.share), traded)
         return quantity if quantity <= limit else plain(floor_to_step(max(limit, ZERO), self.instrument.lot_size))
 

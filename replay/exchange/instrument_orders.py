@@ -11,17 +11,18 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, new_lots, restated
+from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, new_level, new_lots, restated
 from quorum.agents.common.frame import BAR, QUOTE
-from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
+from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract, total
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.agents.scan.layout import UNBOUNDED
 from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, ways
-from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import Deal
 from quorum.replay.exchange.depth import UNKNOWN, is_overdue, offered, outlasts, priority, queue, reaching, take
+from quorum.replay.exchange.market_rules import History, Obstacle, day_offset_ns, is_locked, is_suspended, trading_day
 from quorum.replay.exchange.matching import (
     Hit,
     Prices,
@@ -34,7 +35,7 @@ from quorum.replay.exchange.matching import (
     stays_marketable,
     would_lose,
 )
-from quorum.replay.exchange.state import Lot, Moment, Working
+from quorum.replay.exchange.state import RANGE, VOLUME, Lot, Moment, Working
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
@@ -69,6 +70,10 @@ class Listing:
         self._book, self._latency_ns = clearing.book.name, clearing.latency_ns
         self.calendar = clearing.calendars[index]
         self._is_contract = self._instrument.kind != "spot"
+        self._has_rules = bool(self._instrument.price_limits_pct) or not self._instrument.same_day_sale
+        self._day_offset_ns = 0 if self._instrument.same_day_sale else day_offset_ns(self.calendar)
+        if not self._instrument.has_volume:
+            self.held.taken = {}  # under earlier settings, depth may have counted
         self._traded: dict[Side, Decimal] = {}
         """Quantities that the book has bought and sold on the current row, if the venue caps them."""
         self.bounds: Prices = UNBOUNDED
@@ -83,7 +88,7 @@ class Listing:
         held, orders = self.held, self.held.orders
         if reason := self._costs.refusal(order, self._clearing.tape, self.index):
             return reason
-        if order.replaces and (order.replaces not in orders or orders[order.replaces].triggered):
+        if order.replaces and (not (old := orders.get(order.replaces)) or (old.triggered and not old.has_waited)):
             return NOT_RESTING
         is_flat = held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO
         if order.protects and (is_flat if order.exit_kind else order.protects not in held.lots):
@@ -110,6 +115,8 @@ class Listing:
             request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
         )
         state.accepted += 1
+        if request.replaces and (old := held.orders.get(request.replaces)):  # the book cannot know that it was hit
+            order.triggered, order.has_waited = old.triggered, old.has_waited
         order.informed_at = request.observed_at if request.on_news else self._clearing.tape.priced_at()
         self._set_level(order, active_at)
         if request.expires_at:
@@ -131,13 +138,14 @@ class Listing:
     def follow(self, action: ActionApplied) -> list[Event]:
         """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
         held, at, events = self.held, action.observed_at, list[Event]()
-        book_action(held, action)
-        self._clearing.pay(self._clearing.rates.currency(self.index), action.cash.copy_negate())
+        self._clearing.record_action(self.index, action)
         if action.action == "delisting":
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
-        self._clearing.tape.read().last_price[self.index] *= action.factor
+        seen = self._clearing.tape.read()
+        seen.last_price[self.index] *= action.factor
+        seen.previous_close[self.index] *= action.factor
         if action.action == "split":
-            held.taken = {}
+            held.taken, held.bought = {}, new_lots(held.bought, action)
             held.lots = {
                 id: Lot(new_level(price, action) or ZERO, new_lots(quantity, action))
                 for id, (price, quantity) in held.lots.items()
@@ -270,17 +278,19 @@ class Listing:
         return min(both, key=lambda way: self._try_way(orders, bar, way))
 
     def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Leg]) -> Decimal:
-        """Follow a way with a copy of the state, and return the cash plus the position's value at the close."""
+        """Follow a way with a copy of the state, and return the position's value at the close less what it spent."""
         state = self._clearing.state
         kept = self.held, self._traded, state.net_outflow, state.foreign_cash
         trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
         trial.lots = dict(trial.lots)
         self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
         waiting = [trial.orders[order.request.id] for order in orders]
+        events: list[Event] = []
         for leg in way:
-            self._follow(waiting, bar, leg, [])
+            self._follow(waiting, bar, leg, events)
         unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
-        value = add(multiply(trial.quantity, unit), self._clearing.balance(self._clearing.rates.currency(self.index)))
+        spent = total(spent_on(each, self._instrument.multiplier) for each in events if type(each) is OrderFilled)
+        value = subtract(multiply(trial.quantity, unit), spent)
         self.held, self._traded, state.net_outflow, state.foreign_cash = kept
         state.held[self.index] = self.held
         return value
@@ -399,6 +409,9 @@ class Listing:
             order.walked_to = None if order.is_dormant else price
             if order.is_dormant or order.request.id not in self.held.orders:
                 break
+            if self._has_rules and not self._permitted(order, hit, quote, order.open):
+                order.walked_to = None  # it starts at the best level when it may trade again
+                break
         else:
             self.held.beyond_depth += is_first and (order.triggered or outlasts(order, quote))
             if not is_first and is_overdue(order, quote):
@@ -418,14 +431,18 @@ class Listing:
         request, (at, observed_at) = order.request, times
         price = self._costs.price(order, hit, moment, at)
         allowed, reason = self._allowed(order, hit, moment, price)
+        may_wait = self._has_rules or (moment.kind == BAR and not moment.values[4])
+        quantity = self._permitted(order, hit, moment, allowed) if may_wait and allowed else allowed
         if size is not None:
-            quantity = allowed if allowed <= size else plain(floor_to_step(size, self._instrument.lot_size))
-        else:
-            quantity = self._take_volume(allowed, request.side, moment) if allowed and self._costs.share else allowed
+            quantity = quantity if quantity <= size else plain(floor_to_step(size, self._instrument.lot_size))
+        elif quantity and self._costs.share:
+            quantity = self._take_volume(quantity, request.side, moment)
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
             fill = self._fill(order, hit, deal, price, at, observed_at)
+            if not self._instrument.same_day_sale and request.side == "buy":
+                self._note_purchase(quantity, self._day_of(hit, moment))
             events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
             if hit.worst is not None or order.active_at > moment.starts_at:
                 self.held.doubt += self._in_money(quantity, self._costs.doubt(order, hit, moment, at))
@@ -434,6 +451,33 @@ class Listing:
         elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
         return quantity
+
+    def _permitted(self, order: Working, hit: Hit, moment: Moment, wanted: Decimal) -> Decimal:
+        """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
+        held, side, seen = self.held, order.request.side, self._clearing.tape.read()
+        bits = seen.bars_have.item(self.index)
+        history = History(seen.previous_close.item(self.index), bool(bits & VOLUME), bool(bits & RANGE))
+        obstacle: Obstacle
+        if is_suspended(self._instrument, moment, history):
+            most, obstacle = ZERO, "suspension"
+        elif is_locked(self._instrument, moment, history, side, at_close=hit.phase == "close"):
+            most, obstacle = ZERO, "price_limit"
+        elif side == "sell" and held.bought and self._day_of(hit, moment) <= held.bought_on:
+            most, obstacle = plain(max(subtract(held.quantity, held.bought), ZERO)), "same_day_sale"
+        else:
+            return wanted
+        if most < wanted and not order.has_waited:
+            order.has_waited, held.waits = True, held.waits | {obstacle: held.waits.get(obstacle, 0) + 1}
+        return min(wanted, most)
+
+    def _day_of(self, hit: Hit, moment: Moment) -> int:
+        return trading_day(moment, self._day_offset_ns, at_open=hit.phase == "open")
+
+    def _note_purchase(self, quantity: Decimal, day: int) -> None:
+        """Add a booked purchase to what cannot be sold on its day, except the part that has covered a short."""
+        held = self.held
+        bought = quantity if day > held.bought_on else add(held.bought, quantity)
+        held.bought, held.bought_on = min(bought, max(held.quantity, ZERO)), max(day, held.bought_on)
 
     def _take_volume(self, wanted: Decimal, side: Side, moment: Moment) -> Decimal:
         """Return the part of a quantity that the book's share of a row still has room for, and count it as traded."""
@@ -514,6 +558,7 @@ class Listing:
             leaves_quantity=order.open,
             liquidity=deal.liquidity,
             market_price=plain(self._costs.reached(hit)),
+            rate=self._clearing.rate_of_fill(self.index, price, at),
         )
         order.answers += 1
         self._clearing.record(self.index, fill, deal.notional, request.protects)

@@ -25,6 +25,7 @@ from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.cross_margin import CrossMargin
 from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.instrument_orders import Listing, ending
+from quorum.replay.exchange.market_rules import in_units
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.overnight_costs import Carry
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
@@ -51,6 +52,7 @@ class SimulatedExchange:
         """Start without positions. `book.venue` sets costs and delays."""
         self._book, self._latency_ns = book, book.venue.latency_ms * NS_PER_MS
         self._costs = [costs(book.venue, instrument) for instrument in book.instruments]
+        self._with_limits = [k for k, each in enumerate(book.instruments) if each.price_limits_pct]
         self._start(empty_state([instrument.id for instrument in book.instruments]))
 
     def _start(self, state: ExchangeState) -> None:
@@ -88,10 +90,13 @@ class SimulatedExchange:
 
     @property
     def asked(self) -> frozenset[str]:
-        """Instruments of those orders and positions, and the pairs that convert currencies; all if nights cost."""
+        """Instruments whose every row counts; all if nights cost.
+
+        They are those of these orders and positions, those with price limits, and the pairs that convert currencies.
+        """
         if self._carry.is_on:
             return frozenset(self._state.instruments)
-        asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by)
+        asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by, self._with_limits)
         return frozenset(self._state.instruments[k] for k in asked)
 
     @property
@@ -101,12 +106,13 @@ class SimulatedExchange:
 
     @property
     def lacking_data(self) -> dict[str, object]:
-        """Where the exchange has had to do without market data, as facts of a run; see `caveats.of_exchange`."""
+        """Where the exchange lacked data or kept orders waiting, as facts of a run; see `caveats.of_exchange`."""
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
+            "waits": {name: each.waits for name, each in held.items() if each.waits},
         }
         return {name: fact for name, fact in facts.items() if fact}
 
@@ -275,6 +281,8 @@ class SimulatedExchange:
 
     def _pass(self, listing: Listing, moment: Moment) -> list[Event]:
         """Return the fills and cancels of a row, with their payments."""
+        if (instrument := self._book.instruments[listing.index]).volume != "units":
+            moment = in_units(instrument, moment)
         if listing.held.taken and moment.kind == QUOTE:
             release(listing.held, moment)
         before, cost = listing.held.quantity, listing.held.cost
@@ -282,7 +290,7 @@ class SimulatedExchange:
         if listing.held.withdrawn:
             listing.count_avoided(moment)
         if events and self._carry.is_on:
-            carried = Holding(self._book.instruments[listing.index], before, cost, exact(moment.price_before))
+            carried = Holding(instrument, before, cost, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events, moment)
         if self._clearing.contracts:
             events = self._clearing.with_funding(listing.index, before, events, moment)

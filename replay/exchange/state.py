@@ -18,12 +18,14 @@ from quorum.agents.common.kernels import Specialized, in_place, inlined
 from quorum.agents.common.money import ZERO, add, subtract
 from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 
 QUOTE_TIMEOUT_NS = NS_PER_MIN
 """Once trades have gone on for longer than this without a quote, orders fill at trades."""
+VOLUME, RANGE = 1, 2
+"""Bits of `Seen.bars_have`."""
 
 
 class Moment(msgspec.Struct, frozen=True, gc=False):
@@ -90,6 +92,8 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """Time of the newest quote that `ahead` reflects."""
     walked_to: float | None = None
     """The worst level that it has reached. A venue would have filled its rest beyond that."""
+    has_waited: bool = False
+    """Whether a rule of the market has kept it from filling."""
 
 
 class Taken(NamedTuple):
@@ -146,6 +150,11 @@ class Held(Position, kw_only=True):
     """Resting entries that have ended inside the coming bar, which cannot show whether they filled before that."""
     avoided_loss: float = 0.0
     """What such entries would have lost by the close of a bar that reached them, in the book's currency."""
+    bought: Decimal = ZERO
+    """Part of the position that was bought on the trading day `bought_on`, if it cannot be sold on that day."""
+    bought_on: int = 0
+    waits: dict[str, int] = msgspec.field(default_factory=dict)
+    """Number of orders that had to wait, by their first `market_rules.Obstacle`. It is replaced, never changed."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""
@@ -189,6 +198,14 @@ class Seen(NamedTuple):
     """int64: time of the first trade after the last quote; 0 if there is none."""
     has_depth: np.ndarray = np.empty(0, np.int64)
     """int64: 1 once a quote has had depth."""
+    earlier_price: np.ndarray = np.empty(0)
+    """float64: the last price from before `last_at`; 0 if there is none."""
+    bars_have: np.ndarray = np.empty(0, np.int64)
+    """int64: the bits VOLUME and RANGE, if a bar since the last tick has had these."""
+    previous_close: np.ndarray = np.empty(0)
+    """float64: last price of the trading day before that of the last row; 0 if unknown. Kept for price limits only."""
+    next_day_at: np.ndarray = np.empty(0, np.int64)
+    """int64: when the next trading day begins, at which `previous_close` changes."""
 
 
 class ExchangeState(msgspec.Struct):
@@ -233,16 +250,21 @@ class ExchangeState(msgspec.Struct):
 def empty_state(instruments: Sequence[str]) -> ExchangeState:
     """Return the state of a venue without positions and orders."""
     count = len(instruments)
-    source, last_at, next_at, unquoted_since, has_depth = np.zeros((5, count), np.int64)
-    seen = Seen(source, np.zeros(count), last_at, next_at, np.zeros((count, 3)), unquoted_since, has_depth)
+    source, last_at, next_at, unquoted_since, has_depth, bars_have, next_day_at = np.zeros((7, count), np.int64)
+    (price, earlier, close), bar = np.zeros((3, count)), np.zeros((count, 3))
+    seen = Seen(source, price, last_at, next_at, bar, unquoted_since, has_depth, earlier, bars_have, close, next_day_at)
     return ExchangeState(tuple(instruments), [Held() for _ in instruments], seen)
 
 
 class Tape:
     """The market rows that have passed. They are read only when something asks what they have shown."""
 
-    def __init__(self, seen: Seen) -> None:
-        """Continue from `seen`, which is updated in place."""
+    def __init__(self, seen: Seen, day_offsets: Sequence[int]) -> None:
+        """Continue from `seen`, which is updated in place.
+
+        `day_offsets` has each instrument's `market_rules.day_offset_ns`, or NEVER if its previous close is not needed.
+        """
+        self._day_offsets = np.array(day_offsets, np.int64)
         self._seen, self._see = seen, Specialized(_see)
         self._frame: Frame | None = None
         self._lo = self._hi = 0
@@ -258,7 +280,7 @@ class Tape:
     def read(self) -> Seen:
         """Return what all rows so far have shown."""
         if self._lo < self._hi and self._frame is not None:
-            self._see.call(self._frame.columns, self._lo, self._hi, self._seen, self._latest)
+            self._see.call(self._frame.columns, self._lo, self._hi, self._seen, self._latest, self._day_offsets)
             if self._frame.depth is not None:
                 rows = self._lo + np.flatnonzero(self._frame.depth[self._lo : self._hi])
                 self._seen.has_depth[self._frame.instrument[rows]] = 1
@@ -291,10 +313,10 @@ def is_quoted(seen: Seen, i: int, traded_at: int) -> bool:
 
 
 @in_place
-def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> None:
+def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray, day_offsets: np.ndarray) -> None:
     """Update `seen` with rows [lo, hi), and keep the maximum of its `last_at` in `latest`."""
     kind, instrument, number, occurred_at, _, values = frame
-    source, last_price, last_at, next_at, last_bar, unquoted_since, _ = seen
+    source, last_price, last_at, next_at, last_bar, unquoted_since, _, _, bars_have, previous_close, next_day_at = seen
     for row in range(lo, hi):
         i, at = instrument[row], occurred_at[row]
         length_ns = int(values[row, 5]) if kind[row] == BAR else 0
@@ -304,6 +326,16 @@ def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> No
             source[i], unquoted_since[i] = kind[row], 0
         elif unquoted_since[i] == 0:
             unquoted_since[i] = at
+        if kind[row] == BAR:
+            bars_have[i] |= (VOLUME if values[row, 4] > 0.0 else 0) | (RANGE if values[row, 1] > values[row, 2] else 0)
+        else:
+            bars_have[i] = 0
+        starts_at = number[row] if kind[row] == BAR else at
+        if day_offsets[i] != NEVER and (starts_at >= next_day_at[i] or length_ns >= NS_PER_DAY):
+            previous_close[i] = last_price[i]
+            next_day_at[i] = starts_at - (starts_at - day_offsets[i]) % NS_PER_DAY + NS_PER_DAY
+        if at > last_at[i]:
+            seen.earlier_price[i] = last_price[i]
         goes_back = at < last_at[i] == latest[0]
         last_price[i], last_at[i], next_at[i] = price_of(kind[row], values, row), at, at + length_ns
         latest[0] = max(last_at) if goes_back else max(latest[0], at)

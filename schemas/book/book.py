@@ -247,7 +247,7 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
     """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. A decision
     at a bar's close fills at the next open, unless it takes a tenth of the bar or a minute to arrive."""
     max_volume_pct: Annotated[float, within(0.0001, 100)] | None = 10.0
-    """Most that the book can fill, in percent of a bar's or trade's volume. Null fills every order completely."""
+    """Most that the book can fill, in percent of a bar's or trade's volume. Null sets no limit."""
     stop_overrun_pct: PercentOfAll | None = None
     """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price.
     Null is 15 on bars of a minute, and falls with the square root of their length."""
@@ -280,6 +280,9 @@ class Book(Section, frozen=True, kw_only=True):
     """Currency of the starting cash, of equity, profit and limits. Others are converted into it."""
     cash: Capital = Decimal(100000)
     """Starting cash, in the book's currency."""
+    foreign_cash: Literal["exchange", "borrow"] = "exchange"
+    """How an instrument in another currency is paid for. With `exchange`, the rate acts on a holding's whole value, and
+    proceeds are exchanged back. With `borrow`, it acts only on the profit, which stays in that currency."""
     periods_per_year: Literal[252, 365] = 365
     """Trading days per year, used to annualize metrics."""
     mark_every_min: MarkMinutes = 60

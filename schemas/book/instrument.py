@@ -83,11 +83,19 @@ class Instrument(Section, frozen=True, kw_only=True):
     roll_to: Annotated[str, Meta(max_length=100)] = ""
     """Id of the book's future that takes over the position when this one is closed for expiry. That future is not
     traded before."""
+    assumed: tuple[Annotated[str, Meta(pattern=r"^[a-z_]{1,40}$(?!\n)", description="a setting's name")], ...] = ()
+    """The settings that its definition only assumes, which a run shows beside its result. Quorum fills this in. An
+    instrument that states it is complete, and takes nothing from the archive."""
 
     @property
     def quoted_in(self) -> str:
         """The currency of its prices; empty if neither `currency` nor the id names one."""
         return money_of(self.currency or currency_of(self.id))
+
+    @property
+    def has_volume(self) -> bool:
+        """Whether its data's volumes and sizes say how much could be traded."""
+        return self.volume in ("units", "notional")
 
     @property
     def kept_flat(self) -> str:

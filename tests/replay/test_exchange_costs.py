@@ -125,7 +125,7 @@ def test_prices_slip_and_round_against_the_order(scene: Scene) -> None:
     ),
     Scene(
         "a stop once triggered is a market order, also where its bar had no volume to give",
-        [bar(0, FLAT), bar(1, "100 100 95 99", 0), bar(2, "98 99 97 99", 15), bar(3, "99 99 99 99")],
+        [bar(0, FLAT), bar(1, "100 100 95 99", 0.1), bar(2, "98 99 97 99", 15), bar(3, "99 99 99 99")],
         [LONG, (60, order("s", "sell", "2", stop="95", reduce=True))],
         [IN_LONG, "s filled 1.5 @ 98 as taker at 120s, 0.5 left", "s filled 0.5 @ 99 as taker at 180s"],
         TENTH,
@@ -157,7 +157,7 @@ def test_prices_slip_and_round_against_the_order(scene: Scene) -> None:
     ),
     Scene(
         "without a cap an order fills whole, whatever the volume",
-        [bar(0, FLAT, 0)],
+        [bar(0, FLAT, 0.1)],
         [(0, order("a", "buy", "1000000"))],
         ["a filled 1000000 @ 100 as taker at 0s"],
     ),

@@ -35,14 +35,14 @@ NONE_LEFT = "no position left to close"
 @scenes(
     Scene(
         "a stop sleeps until its entry fills, whatever the market does before",
-        [bar(0, "100 100 90 100", 0), bar(1, FLAT), bar(2, "100 100 95 96")],
+        [bar(0, "100 100 90 100", 0.1), bar(1, FLAT), bar(2, "100 100 95 96")],
         [LONG, (0, guard("s", "sell", stop="95"))],
         ["in filled 2 @ 100 as taker at 60s", "s filled 2 @ 95 as taker at 180s"],
         TENTH,
     ),
     Scene(
         "so does a target",
-        [bar(0, "100 110 100 100", 0), bar(1, FLAT), bar(2, "100 105 100 101")],
+        [bar(0, "100 110 100 100", 0.1), bar(1, FLAT), bar(2, "100 105 100 101")],
         [LONG, (0, guard("t", "sell", target="105"))],
         ["in filled 2 @ 100 as taker at 60s", "t filled 2 @ 105 as taker at 180s"],
         TENTH,
@@ -165,8 +165,8 @@ def test_trigger_distances_are_measured_from_the_first_fill_price(scene: Scene) 
         TENTH,
     ),
     Scene(
-        "so does a target, also on a bar without volume",
-        [bar(0, FLAT, 10), bar(1, "100 105 100 104", 0), bar(2, "104 104 104 104")],
+        "so does a target, also on a bar too thin for a lot",
+        [bar(0, FLAT, 10), bar(1, "100 105 100 104", 0.1), bar(2, "104 104 104 104")],
         [LONG, (0, guard("t", "sell", target="105"))],
         [
             "in filled 1 @ 100 as taker at 0s, 1 left",

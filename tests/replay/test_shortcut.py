@@ -32,7 +32,7 @@ CHOICES: dict[str, list[Any]] = {
     "periods_per_year": [365, 252],
     "instruments.0.lot_size": ["0.0001", "0.001", "0.25", 1, "0.00000001"],
     "instruments.0.tick_size": ["0.01", "0.01", "0.25", "0.000001"],
-    "instruments.0.multiplier": [1, 1, 5, "0.1"],
+    "instruments.0.multiplier": [1, 1, 5, "0.01"],
     "instruments.0.min_notional": [0, 0, 10, 100],
     "instruments.0.shortable": [True, False],
     "features.ema_fast": [1, 2, 3],
@@ -58,7 +58,7 @@ def follow(bar, last, cross=crosses(sma(2), sma(5))):
 """
 
 
-def market(folder: Path, seed: int, bar_min: int = 1) -> Sources:
+def market(folder: Path, seed: int, bar_min: int = 1, volume: float = 1e5) -> Sources:
     """Write bars with holes, gaps and still prices. Every third market has a past to warm up on."""
     draw = np.random.default_rng(seed)
     steps = draw.choice([1, 2, 3, 4, 6, 7, 90], ROWS, p=[0.82] + 6 * [0.03])
@@ -66,7 +66,8 @@ def market(folder: Path, seed: int, bar_min: int = 1) -> Sources:
     moves = draw.normal(0, draw.choice([0.002, 0.01, 0.1]), 2 * ROWS) * (draw.random(2 * ROWS) < 0.7)
     moves[: draw.integers(30)] = 0
     prices = (100 * np.exp(moves.cumsum())).round(draw.choice([0, 2, 8, 14])).reshape(2, -1, order="F").copy()
-    bars = Bars(times, prices[0], prices.max(axis=0), prices.min(axis=0), prices[1], draw.uniform(1e5, 1e7, ROWS))
+    volumes = draw.uniform(volume, 100 * volume, ROWS)
+    bars = Bars(times, prices[0], prices.max(axis=0), prices.min(axis=0), prices[1], volumes)
     pq.write_table(bars_table(bars, NAME, bar_min), folder / "bars.parquet")
     return Sources(archive=folder / "bars.parquet", start_ns=int(times[20]) if seed % 3 == 2 else None)
 
@@ -97,6 +98,8 @@ def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) ->
         {"breakers.max_losing_streak": 2},
         {"execution.style": "limit"},
         {"venue.min_fee": 1},
+        {"instruments.0.price_limits_pct": [10]},
+        {"instruments.0.same_day_sale": False},
         {"instruments.0.kind": "perpetual"},
         {"features.bar_s": 120},
         {"risk.max_orders_per_day": 2},
@@ -110,6 +113,22 @@ def test_leaves_unknown_settings_limits_and_overflows_to_the_core(setting: dict[
     shared = SharedData(market(tmp_path, 0), book_with(BOOK, {}))
     assert shared.by_shortcut(book_with(BOOK, {}), {})
     assert shared.by_shortcut(book_with(BOOK, setting), setting) is None
+
+
+@pytest.mark.parametrize(
+    ("volume", "pct", "is_taken"),
+    [("units", 1, True), ("notional", 1, False), ("notional", 100, True), ("ticks", 0.0001, True)],
+)
+def test_reads_volume_as_the_core_does(volume: str, pct: float, is_taken: bool, tmp_path: Path) -> None:
+    setting: dict[str, Any] = {"instruments.0.volume": volume, "venue.max_volume_pct": pct}
+    shared, book = SharedData(market(tmp_path, 0), book_with(BOOK, {})), book_with(BOOK, setting)
+    assert shared.by_shortcut(book, setting) == (shared.outcome(book, setting) if is_taken else None)
+
+
+def test_leaves_bars_without_volume_to_the_core(tmp_path: Path) -> None:
+    setting: dict[str, Any] = {"venue.max_volume_pct": None}
+    book = book_with(BOOK, setting)
+    assert SharedData(market(tmp_path, 0, volume=0), book).by_shortcut(book, {}) is None
 
 
 def test_a_sweep_fails_if_the_core_does_not_confirm_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -139,6 +139,8 @@ class Walk:
         volume = 0.0 if random.random() < 0.02 else self.volume * random.random()
         self.price = self.on_tick(last)
         prices = (self.on_tick(first), self.on_tick(high), self.on_tick(low), self.price)
+        if not volume and len(set(prices)) > 1:
+            volume = 1e-18  # too thin for a lot; 0 would count as missing, and set no limit
         return (*prices, float(f"{volume:.6g}"))
 
 

@@ -169,6 +169,8 @@ class Position:
             if (low <= level) if self.held > 0 else (high >= level):
                 self._touched.add(ident)
             fillable = self._part is None or offered * self._part >= self._instrument.lot_size
+            if isinstance(row, BarClosed) and not offered:
+                fillable = low < high  # its volume is missing; at one price, it is a suspension
             trades = fillable and RESOLUTION[type(row)] == self._resolution
             if ident in self._touched and trades and self._closed_at < starts_at:
                 text = f"{self.held} still held, the stop at {level} was touched and this row closed nothing"

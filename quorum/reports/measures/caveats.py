@@ -154,10 +154,10 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
             f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
             " the rule wanted; see venue.max_volume_pct and risk.max_price_age_s."
         )
-    if watch.expired_in_part and book.venue.max_volume_pct is not None:
+    if watch.expired_in_part and book.venue.max_volume_pct is not None and any(x.has_volume for x in book.instruments):
         yield (
             f"The book fills at most {book.venue.max_volume_pct:g} % of a bar's volume. If the data counts ticks"
-            " instead of units, as MetaTrader's does, positions are far too small; set venue.max_volume_pct to null."
+            " instead of units, as MetaTrader's does, positions are far too small; give the instrument `volume: ticks`."
         )
     if watch.not_shorted:
         yield (
@@ -215,8 +215,19 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
         )
 
 
+_OBSTACLES = {
+    "suspension": "because nothing traded (if the data has no volumes, give the instrument `volume: none`)",
+    "price_limit": "at a locked price limit (`price_limits_pct`)",
+    "same_day_sale": "because shares cannot be sold on the day of their purchase (`same_day_sale`)",
+}
+
+
 def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a warning wherever the simulated exchange has had to do without market data."""
+    """Yield a warning wherever the simulated exchange lacked market data, or a market's rules kept orders waiting."""
+    for obstacle, reason in _OBSTACLES.items():
+        if counts := {name: own[obstacle] for name, own in facts.get("waits", {}).items() if obstacle in own}:
+            where = max(counts, key=counts.__getitem__) + f" and {len(counts) - 1:,} more" * (len(counts) > 1)
+            yield f"Orders that had to wait {reason}: {sum(counts.values()):,}, in {where}."
     if avoided := facts.get("avoided_loss"):
         yield (
             "Some resting entries ended inside a bar that reached their price, and did not fill. If the price came"
@@ -289,7 +300,7 @@ def why_untraded(
     if orders:
         return (
             f"{NO_TRADE}none of {orders:,} orders was filled; no bar had the volume for one lot within"
-            " venue.max_volume_pct, or the data ended first."
+            " venue.max_volume_pct, the market was suspended or locked, or the data ended first."
         )
     if watch.refused:
         return f"{NO_TRADE}{watch.refusals()}{_remedy(limit for _, limit in watch.refused)}."

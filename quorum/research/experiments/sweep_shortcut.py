@@ -39,7 +39,7 @@ from quorum.strategies.shared_indicators import SharedIndicators
 KNOWN = {
     "book": "name instruments archive currency cash periods_per_year mark_every_min features text analysts consensus"
     " models strategy risk venue",
-    "instrument": "id lot_size tick_size min_notional multiplier shortable",
+    "instrument": "id lot_size tick_size min_notional multiplier volume shortable",
     "strategy": "mode rule settings bias_ttl_min",
     "risk": "order_pct order_quantity max_position_pct max_exposure_pct max_price_age_s log_checks",
     "venue": "maker_bps taker_bps slippage_bps latency_ms max_volume_pct stop_overrun_pct",
@@ -187,7 +187,7 @@ class Shortcut:
         """Return what the new desk of a plain book would do, or None if only the core knows. The desk is used up."""
         book, (lowest, highest) = desk.book, self._range
         instrument, (terms, scale) = book.instruments[0], _terms(book)
-        tick, lot = float(_tick_of(book)), float(instrument.lot_size)
+        tick = float(_tick_of(book))
         is_in_range = tick < lowest and max(highest / tick, *terms) < MAX_UNITS
         if self._bar_ns != book.features.bar_s * NS_PER_S or not is_in_range or not self._ask_rule(desk):
             return None
@@ -196,10 +196,8 @@ class Shortcut:
         rows, before, wanted, reached = turns.T
         following = np.minimum(rows + 1, len(self._times) - 1)
         closes, fills = self._closes[rows] / tick, self._fill_prices(book, following, (wanted > before).astype(int))
-        share = book.venue.max_volume_pct
-        volumes = self._volumes[following] * (share / 100 / lot * (1 - ERROR)) if share else np.full(len(rows), np.inf)
         accounts = np.full((len(rows) + 1, 2), (terms.cash, 0), np.int64)
-        fees = account(turns, closes, fills, volumes, terms, accounts[1:])
+        fees = account(turns, closes, fills, self._available_lots(book, following), terms, accounts[1:])
         if fees < 0 or (np.maximum(fills / closes, closes / fills) >= MOST_MOVE).any():
             return None
         at, has_filled = self._times[following], before != reached
@@ -216,6 +214,16 @@ class Shortcut:
             setting={}, orders=orders, fills=entries + exits, fees=fees / scale, trades=exits, ends_open=entries > exits
         )
         return Traded(counted, holdings, *self._marked(book, at, accounts, scale))
+
+    def _available_lots(self, book: Book, rows: Ints) -> Floats:
+        """Return how many lots are sure to fill in these bars. One without volume may be a suspension, so it has 0."""
+        instrument, pct, volumes = book.instruments[0], book.venue.max_volume_pct, self._volumes[rows]
+        if not instrument.has_volume:
+            return np.full(len(rows), np.inf)
+        if instrument.volume == "notional":  # the exchange rounds this to 14 digits
+            volumes = volumes / self._closes[rows] / float(instrument.multiplier) * (1 - 10 * ERROR)
+        lots = volumes * (pct / 100 / float(instrument.lot_size) * (1 - ERROR)) if pct else np.inf
+        return np.where(volumes > 0, lots, 0.0)
 
     def _ask_rule(self, desk: Desk) -> bool:
         """Note the side that the rule wants after each bar. Return False if it asks for more, or sees its trades."""

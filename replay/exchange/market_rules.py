@@ -1,0 +1,105 @@
+"""When a market does not let an order trade: a suspension, a locked price limit, or a sale on the day of purchase.
+
+Market data does not name these states, so they are inferred from prices and volumes. The functions here know nothing
+of orders and change no state. docs/simulated-exchange.md has the rules with examples.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.frame import BAR, QUOTE, TRADE
+from quorum.agents.common.money import exact, remainder
+from quorum.agents.common.order import SIGN
+from quorum.replay.exchange.state import Moment
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.events.execution import Side
+
+Obstacle = Literal["suspension", "price_limit", "same_day_sale"]
+UNKNOWN_TICK = 0.0025
+"""How far rounding may move a limit if the tick is unknown, as a share of the price: half a cent at 2 yuan."""
+NEAR_LIMIT = 0.9
+"""Share of the smallest limit from which a day at one price is locked. A dividend that is not booked hides the rest."""
+_SIZE_AND_PRICE_COLUMNS = {BAR: ((4, 3),), TRADE: ((1, 0),), QUOTE: ((2, 0), (3, 1))}
+
+
+class History(NamedTuple):
+    """What an instrument's rows have shown so far."""
+
+    previous_close: float
+    """Last price of the previous trading day, adjusted for corporate actions since; 0 if unknown."""
+    has_volume: bool
+    """Whether a bar has had any volume."""
+    has_range: bool
+    """Whether a bar has had more than one price. Otherwise the data may be closes only."""
+
+
+def in_units(instrument: Instrument, row: Moment) -> Moment:
+    """Return a row whose sizes count shares or contracts. If they cannot be converted, only its depth is dropped."""
+    if instrument.volume != "notional":
+        return replace(row, sides=()) if row.sides and not instrument.has_volume else row
+
+    def units(money: float, price: float) -> float:
+        return float(f"{money / abs(price) / float(instrument.multiplier):.14g}")  # 999.99… would lose a lot
+
+    values = row.values.copy()
+    for size, price in _SIZE_AND_PRICE_COLUMNS[row.kind]:
+        values[size] = units(values[size], values[price])
+    sides = tuple({price: units(size, price) for price, size in side.items()} for side in row.sides)
+    return replace(row, values=values, sides=sides)
+
+
+def is_suspended(instrument: Instrument, row: Moment, history: History) -> bool:
+    """Return whether a row is a bar in which nothing traded.
+
+    A bar with a range has traded, and merely lacks its volume. So has a close that moves before the data has had any
+    volume, as in the early years of an index.
+    """
+    if row.kind != BAR or not instrument.has_volume:
+        return False
+    _, high, low, close, volume = row.values[:5]
+    return not volume and high == low and (history.has_volume or row.price_before in (0.0, close))
+
+
+def is_locked(instrument: Instrument, row: Moment, history: History, side: Side, *, at_close: bool) -> bool:
+    """Return whether a buy meets a locked upper limit, or a sale a locked lower one.
+
+    With `at_close`, only a bar's close has to be locked. A quote is locked up once its bid is at the limit.
+    """
+    if row.kind == BAR:
+        _, high, low, price = row.values[:4]
+        if high != low and not (at_close and price == (high if side == "buy" else low)):
+            return False
+        is_whole_day = high == low and row.values[5] >= NS_PER_DAY and history.has_range
+    else:
+        price, is_whole_day = row.values[1 if row.kind == QUOTE and side == "sell" else 0], False
+    before = history.previous_close
+    move = SIGN[side] * (price - before)
+    if before <= 0.0 or move <= 0.0:
+        return False
+    limits = [before * pct / 100 for pct in instrument.price_limits_pct]
+    tick = instrument.at(row.last_at).tick_size
+    # Exchanges round a limit by less than one tick. A price between two ticks is adjusted.
+    rounding = 0.999 * float(tick) if tick and not remainder(exact(price), tick) else UNKNOWN_TICK * before
+    return any(abs(move - limit) < rounding or (is_whole_day and move >= NEAR_LIMIT * limit) for limit in limits)
+
+
+def day_offset_ns(calendar: Calendar | None) -> int:
+    """Return how long after midnight UTC one trading day gives way to the next.
+
+    That is halfway between close and open, in all seasons, so auctions just outside a session belong to its day.
+    """
+    if calendar is None:
+        return 0
+    dates, opens, closes = calendar.days[-365:], calendar.day_opens[-365:], calendar.day_closes[-365:]
+    return int((closes - dates).max() - NS_PER_DAY + (opens - dates).min()) // 2
+
+
+def trading_day(row: Moment, offset_ns: int, *, at_open: bool) -> int:
+    """Return the number of the day of a fill. In a bar of several days, one after the open counts for the last day."""
+    is_later = not at_open and row.kind == BAR and row.values[5] > NS_PER_DAY
+    return ((row.last_at if is_later else row.starts_at) - offset_ns) // NS_PER_DAY

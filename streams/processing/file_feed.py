@@ -21,7 +21,7 @@ from quorum.archive.importers.column_mapping import pick
 from quorum.archive.importers.raw_tables import ROW, record_table
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.settings import Settings
-from quorum.archive.importers.symbols import one_row_per_key
+from quorum.archive.importers.text_keys import one_row_per_key
 from quorum.archive.importers.texts import FirstKey, text_batch
 from quorum.archive.importers.timestamps import with_times
 from quorum.connectors.external_data import printable

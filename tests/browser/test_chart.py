@@ -52,7 +52,7 @@ def toy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
     closes = [round(100 + 5 * math.sin(n / 6), 2) for n in range(BARS)]
     for each in IDS:
         import_bars(folder, each, (str(START_S + BAR_S * n) for n in range(BARS)), closes)
-    (folder / "news.csv").write_text("ts,source,title\n2024-02-20T00:00:00Z,wire,Toy coin opens a new office\n")
+    (folder / "news.csv").write_text("ts,source,title\n2024-02-20T00:01:00Z,wire,Toy coin opens a new office\n")
     assert quorum("import", "news", folder / "news.csv", "--key", "TOY", "--into", folder / "archive").code == 0
     summary_of(
         write_book(

@@ -121,7 +121,7 @@ def test_a_date_and_a_time_make_one_moment(tmp_path: Path, header: str, times: s
 
 
 def test_a_story_keeps_its_time_of_day(tmp_path: Path) -> None:
-    (story,) = stored(tmp_path, "Date,Time,source,title\n2024-01-02,21:30,wire,One\n", "news", "news")
+    (story,) = stored(tmp_path, "Date,Time,source,title\n2024-01-02,21:30,wire,One\n", "news --tz UTC", "news")
     assert utc(story["observed_at"]) == "2024-01-02T21:30:00Z"
 
 

@@ -5,36 +5,48 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
+from quorum.archive.importers import text_names
+
 _TIME = """
     ts_event unix unix_timestamp unix_time timestamp datetime date_time open_time opentime event_time event_ns time_utc
     utc_time gmt_time local_time datetime_utc date_utc time_msc time date trade_date date1 traddt dtyyyymmdd day t
     window_start start_time starttime start begin mts epoch candle_begin_time 日期 交易日期 时间 交易时间 日付 날짜 일자
-    datum fecha data дата tarih tanggal ngày zeit
+    datum fecha data дата tarih tanggal ngày zeit tradedate trading_date dates nav_date 年月日
+    データ日付 日時 交易日 dato päivämäärä séance tarikh ngay تاریخ التاريخ תאריך ημερομηνία
 """
 _RECEIVED = "observed_at recv_ns recv_time received_at local_timestamp ts_recv"
 _KEY = "key instrument symbol ticker"
 _SYMBOL = """
     symbol ticker tckrsymb instrument key pair contract sym code ts_code stock_code order_book_id instrument_id tic
-    股票代码 证券代码 代码 secid isin permno security stock asset coin name
+    股票代码 证券代码 代码 secid isin permno security stock asset coin name company
 """
 _PRICES = {
     "open": """open o open_price opening_price opnpric first 开盘 开盘价 今开 開盤價 始値 시가 eröffnung erster
-        eröffnungskurs apertura abertura ouverture ouv otwarcie откр открытие açılış pembukaan""",  # noqa: RUF001
+        eröffnungskurs apertura abertura ouverture ouv otwarcie откр открытие açılış pembukaan
+        opening 開盤 开市 開市 寄付 mở mở_cửa giá_mở_cửa öppen öppning åpning avaus buka kurs_otwarcia افتتاح פתיחה""",  # noqa: RUF001
     "high": """high h high_price highest_price hghpric max 最高 最高价 最高價 高値 고가 hoch höchstkurs máximo
-        máxima máx massimo plus_haut haut najwyzszy макс максимум yüksek tertinggi""",
+        máxima máx massimo plus_haut haut najwyzszy макс максимум yüksek tertinggi
+        highest day_high 高 maximo maxima hoog högst högsta høy ylin cao cao_nhất giá_cao_nhất tinggi najwyższy maks
+        kurs_maksymalny tageshoch أعلى גבוה""",
     "low": """low l low_price lowest_price lwpric min 最低 最低价 最低價 安値 저가 tief tiefstkurs mínimo mínima
-        mín minimo plus_bas bas najnizszy мин минимум düşük terendah""",
+        mín minimo plus_bas bas najnizszy мин минимум düşük terendah
+        lowest day_low 低 minima laag lägst lägsta lav alin thấp thấp_nhất giá_thấp_nhất rendah najniższy
+        kurs_minimalny tagestief أدنى נמוך""",
     "close": """close c close_price closing_price clspric close_last last last_price latest price settle 收盘
         收盘价 收盤價 終値 종가 schluss schlusskurs zuletzt cierre último fechamento ultimo chiusura dernier
-        clôture zamkniecie цена закрытие şimdi terakhir px_last""",
+        clôture zamkniecie цена закрытие şimdi terakhir px_last
+        closing 收盤 收市 引値 현재가 lần_cuối đóng_cửa giá_đóng_cửa laatste slot senaste stängning siste viimeisin
+        kapanış penutupan tutup ostatnio zamknięcie kurs_zamknięcia cloture clot fermeture اخر_سعر إغلاق נעילה
+        nav net_asset_value 单位净值 基準価額""",  # noqa: RUF001
 }
 OHLC = tuple(_PRICES)
 _VOLUME = """
     volume v tickvol tick_volume tickqty vol total_volume totalvolume volumefrom base_volume ttl_trd_qnty tottrdqty
     ttltradgvol total_traded_quantity shares_traded no_of_shares 成交量 成交股數 出来高 거래량
     volumen stück stücke wolumen объём объем hacim px_volume
+    volumn hac kl khối_lượng wol volym 交易量 売買高 الحجم
 """
-_MARKET = {"observed_at": _RECEIVED, "symbol": _SYMBOL}
+_MARKET = {"observed_at": _RECEIVED, "symbol": _SYMBOL, "currency": "currency ccy", "exchange": "exchange"}
 _BARS = {
     "ts": f"ts time_period_start timeopen {_TIME}",
     "closed_at": "close_time closetime timeclose end_time endtime end eob",
@@ -51,6 +63,12 @@ _BARS = {
     "split": "stock_splits splits split split_coefficient splitfactor split_ratio",
 }
 _BARS["adjusted_close"] += " adjusted"
+_TEXTS = {
+    "ts": f"{text_names.PUBLISHED} {_TIME}",
+    "observed_at": _RECEIVED,
+    "key": text_names.KEY,
+    "url": text_names.URL,
+}
 _NAMES = {
     "bars": _MARKET | _BARS,
     "quotes": {
@@ -93,32 +111,28 @@ _NAMES = {
         "value": "value",
     },
     "news": {
-        "ts": f"ts published_at published {_TIME}",
-        "observed_at": _RECEIVED,
-        "key": _KEY,
+        **_TEXTS,
         "id": "id",
-        "source": "source publisher site",
-        "title": "title headline",
-        "text": "text summary description body content",
-        "url": "url link",
+        "source": text_names.SOURCE,
+        "title": text_names.TITLE,
+        "text": f"text summary description {text_names.POST} {text_names.ARTICLE}",
     },
     "tweets": {
-        "ts": f"ts created_at {_TIME}",
-        "observed_at": _RECEIVED,
-        "key": _KEY,
-        "id": "id tweet_id id_str",
-        "author": "author user username screen_name user_id",
-        "text": "text full_text tweet content body",
-        "followers": "followers followers_count",
-        "retweets": "retweets retweet_count",
+        **_TEXTS,
+        "id": "id_str tweet_id status_id comment_id id",
+        "author": text_names.AUTHOR,
+        "text": text_names.POST,
+        "followers": "followers followers_count user_followers user_followers_count",
+        "retweets": "retweets retweet_count retweets_count nretweets public_metrics_retweet_count",
         "is_retweet": "is_retweet retweeted",
-        "url": "url link",
     },
 }
 SYNONYMS = {kind: {field: tuple(names.split()) for field, names in fields.items()} for kind, fields in _NAMES.items()}
 """Known names of each column by kind, as `plain` writes them, most likely first. `ts` is the time of the event."""
 CLOCKS = tuple("time hour minute 时间 時刻 zeit uhrzeit hora время".split())
 """Names of a column that may have the time of day."""
+CONTENT = frozenset((*SYNONYMS["news"]["title"], *SYNONYMS["news"]["text"]))
+"""Names of a column that has a title or a text."""
 KNOWN = frozenset(name for fields in SYNONYMS.values() for names in fields.values() for name in names)
 
 

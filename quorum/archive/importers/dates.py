@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+from calendar import SATURDAY
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.column_types import ISO, is_text, mostly, parsed, sample, strings, times
+from quorum.archive.importers.column_types import ISO, SAMPLE, integers, is_text, mostly, parsed, sample, strings, times
 from quorum.archive.importers.settings import MissingOptionError
 from quorum.connectors.external_data import printable
 
@@ -18,15 +19,19 @@ _CLOCK = r"\d{1,2}:\d\d(?::\d\d(?:[.,:]\d+)?)?"
 TIME_OF_DAY = rf"^({_CLOCK}( ?[AaPp][Mm])?|\d{{1,6}})$"
 _REST = rf"(?:[ T,_-]*(?P<clock>{_CLOCK}|\d{{4}}|\d{{6}}|\d{{9}}|\d{{6}} \d+))? *(?P<half>[AaPp][Mm])? *"
 _ZONE = r"(?P<zone>(?:[A-Z][A-Za-z_/]*)?(?:[+-]\d\d(?::?\d\d)?)?)$"
-_PART, _BETWEEN = r"\d{1,4}|[A-Za-z]{3,9}", "[-/., 年月]+"
+_PART, _BETWEEN = r"\d{1,4}|[A-Za-z]{3,9}", "[-/., 年月년월]+"
 FORMS = (
-    rf"^(?:[A-Za-z]{{3,9}},? )?(?P<a>{_PART}){_BETWEEN}(?P<b>{_PART}){_BETWEEN}(?P<c>\d{{4}}|\d\d?)日?{_REST}{_ZONE}",
-    rf"^(?P<a>(?:19|20)\d\d)(?P<b>0[1-9]|1[0-2])(?P<c>[0-3]\d){_REST}{_ZONE}",
+    (
+        rf"^(?:[A-Za-z]{{3,9}},? )?(?P<a>{_PART}){_BETWEEN}(?P<b>{_PART}){_BETWEEN}(?P<c>\d{{4}}|\d\d?)[日일.]?"
+        rf"{_REST}{_ZONE}"
+    ),
+    rf"^(?P<a>(?:19|20)\d\d)(?P<b>0[1-9]|1[0-2])(?P<c>[0-3]\d)(?:\.0)?{_REST}{_ZONE}",
     rf"^(?P<a>\d\d)(?P<b>[0-3]\d|[A-Za-z]{{3}})(?P<c>\d\d|20\d\d)(?: {_REST}{_ZONE}|$)",
 )
 """A date in three parts with separators or without, then perhaps a time of day and a zone."""
 _ORDERS = {"ymd": "%Y/%m/%d", "dmy": "%d/%m/%Y", "mdy": "%m/%d/%Y"}
 _OFFSETS = {"Z": "+00", "UTC": "+00", "GMT": "+00", "EST": "-05", "EDT": "-04", "CET": "+01", "CEST": "+02"}
+SPREADSHEET_DAY = r"^[2-5]\d{4}$"
 CLOCK_CODES = re.compile("%[HIRTcrXs]")
 
 
@@ -42,6 +47,9 @@ def as_iso(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Batch)
     batch.used.add("time_format")
     if pattern := next((each for each in FORMS if mostly(text, each)), ""):
         return _rewritten(pc.extract_regex(text, pattern).combine_chunks(), sample(text)[0], batch)
+    if not form and batch.kind == "bars" and mostly(text, SPREADSHEET_DAY) and _skip_weekends(_from_spreadsheet(text)):
+        batch.note("dates are read as a spreadsheet's numbers of days")
+        return _from_spreadsheet(text)
     if not form:
         return column
     read = pc.strptime(text, form, "s", error_is_null=True)
@@ -62,7 +70,7 @@ def _clock(text: pa.ChunkedArray) -> pa.ChunkedArray:
 
 def _rewritten(parts: pa.StructArray, example: str, batch: Batch) -> pa.ChunkedArray:
     a, b, c, clock, half, zone = parts.flatten()
-    text = _dates((a, b, c), example, batch).cast(pa.string())
+    text = dates_from_parts((a, b, c), example, batch).cast(pa.string())
     if pc.any(pc.not_equal(clock, "")).as_py():
         clock = pc.replace_substring_regex(clock, r"^(\d\d?):?(\d\d)$", r"\1:\2:00")
         clock = pc.replace_substring_regex(clock, r"^(\d\d?):?(\d\d):?(\d\d)[.,: ]?(\d{0,8})\d*$", r"\1:\2:\3.\40")
@@ -88,7 +96,7 @@ def _offset(zone: str) -> str:
     return f"{found[1]}:{found[2] or '00'}" if found else ""
 
 
-def _dates(parts: tuple[pa.Array, ...], example: str, batch: Batch) -> pa.Array:
+def dates_from_parts(parts: tuple[pa.Array, ...], example: str, batch: Batch) -> pa.Array:
     """Return the dates in the only order of the three parts that fits all of them. Raises MissingOptionError."""
     told = "".join(re.findall("%([dmbBYy])", batch.settings.time_format)).lower().replace("b", "m")
     longest = [pc.max(pc.utf8_length(part)).as_py() for part in parts]
@@ -121,9 +129,33 @@ def _date(year: pa.Array, month: pa.Array, day: pa.Array) -> pa.Array:
     """Return dates, with nulls for those that do not exist. Years of two digits lie between 1970 and 2069."""
     name = pc.index_in(pc.utf8_lower(pc.utf8_slice_codeunits(month, 0, 3)), pa.array(_MONTHS))
     month = pc.utf8_lpad(pc.coalesce(pc.add(name, 1).cast(pa.string()), month), 2, "0")
+    year = _gregorian(year)
     century = pc.if_else(pc.greater(pc.utf8_length(year), 2), "", pc.if_else(pc.less(year, "70"), "20", "19"))
     text = pc.binary_join_element_wise(century, year, "-", month, "-", pc.utf8_lpad(day, 2, "0"), "")
     return parsed(text, pa.date32())
+
+
+def _gregorian(year: pa.Array) -> pa.Array:
+    """Convert the years of Taiwan's calendar, in which 2024 is 113, and of Thailand's, in which it is 2567."""
+    for latest, every, offset in ((r"^1[0-4]\d$", r"^\d{2,3}$", 1911), (r"^25\d\d$", r"^25\d\d$", -543)):
+        if (
+            any(re.match(latest, each) for each in sample(year))
+            and pc.all(pc.match_substring_regex(year, every)).as_py()
+        ):
+            return pc.add(year.cast(pa.int64()), offset).cast(pa.string())
+    return year
+
+
+def _from_spreadsheet(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Convert a spreadsheet's numbers of days, in which 1970 begins at 25569, to dates."""
+    days = pc.if_else(pc.match_substring_regex(column, SPREADSHEET_DAY), integers(column), None)
+    return pc.subtract(days, 25_569).cast(pa.int32()).cast(pa.date32())
+
+
+def _skip_weekends(dates: pa.ChunkedArray) -> bool:
+    """Return whether a month or more of dates has hardly any weekends, which other numbers would not do by chance."""
+    weekdays = pc.day_of_week(dates.drop_null()).to_numpy()
+    return len(weekdays) >= SAMPLE and bool(np.mean(weekdays >= SATURDAY) < 1 / 50)
 
 
 def _begin_months(dates: pa.Array) -> bool:

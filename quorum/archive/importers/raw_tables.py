@@ -14,10 +14,8 @@ import lzma
 import re
 import zipfile
 import zlib
-from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
 from itertools import islice
 from operator import methodcaller
 from pathlib import Path
@@ -25,12 +23,15 @@ from typing import Any
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.csv as pa_csv
 import pyarrow.parquet as pq
 
-from quorum.archive.importers.column_names import KNOWN, plain
+from quorum.archive.importers.column_names import KNOWN, SYNONYMS, plain
+from quorum.archive.importers.encodings import as_utf8
 from quorum.archive.importers.report import Report
-from quorum.connectors.external_data import SEPARATORS, printable, try_decode
+from quorum.archive.importers.text_layouts import csv_layout, has_stray_quotes, json_texts, names_texts
+from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.extras import not_installed
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.size_limits import check_unpacked, lines, unzipped
@@ -44,7 +45,6 @@ NO_ROWS = pa.table({ROW: pa.array([], pa.int64())})
 """Table of an empty file."""
 Progress = Callable[[int], None]
 """Called with the number of bytes read since the last call."""
-LEGACY_ENCODINGS = ("cp1252", "gb18030", "cp932", "cp949", "cp950", "cp1251", "cp1254", "latin-1")
 SAMPLE_BYTES, SAMPLE_LINES = 1 << 16, 30
 _BLOCK_BYTES = 1 << 22
 _PACKED: dict[bytes, Callable[[io.BytesIO], Any]] = {
@@ -87,32 +87,48 @@ def _unpacked(data: bytes, path: Path) -> bytes:
     return data
 
 
-def read_table(data: bytes, path: Path, report: Report) -> pa.Table:
+def read_table(data: bytes, path: Path, report: Report, encoding: str = "") -> pa.Table:
     """Read a file's content, and state its type in the report. Columns without names are called 1, 2, 3 and so on.
 
     Raises ArchiveError, ArrowException and `UNREADABLE`.
     """
     if data.startswith(b"PAR1") or path.suffix == ".parquet":
         report.format = "Parquet"
-        flat = [field.name for field in pq.read_schema(pa.BufferReader(data)) if not pa.types.is_nested(field.type)]
-        return _decoded(read_parquet(data, path, flat))
+        return _decoded(_parquet(data, path))
     if data.startswith(b"ARROW1"):
         report.format = "Feather"
         return _decoded(_feather(data, path))
     if data.startswith(b"DBN") and not data[3:4].isalpha():
         report.format = "DBN"
         return _csv(_from_dbn(data), report)
-    if re.match(rb"(\xef\xbb\xbf)?\s*(\{|\[\s*[\[\]{\d\"])", data):
-        report.format = "JSON"
-        return _json(data.removeprefix(BOM_UTF8), path, report)
-    data, encoding = _as_utf8(data)
-    report.format = f"CSV in {encoding}" if encoding else "CSV"
+    data, encoding = as_utf8(data, encoding, report)
+    is_json = re.match(rb"\s*(\{|\[\s*[\[\]{\d\"])", data)
+    report.format = ("JSON" if is_json else "CSV") + (f" in {encoding}" if encoding else "")
+    if is_json:
+        return _json(data, path, report)
     return _csv(data, report) if data and not data.isspace() else NO_ROWS
 
 
 def with_positions(table: pa.Table) -> pa.Table:
     """Return a table with the column `ROW`."""
     return table.append_column(ROW, pa.array(np.arange(1, table.num_rows + 1)))
+
+
+def _parquet(data: bytes, path: Path) -> pa.Table:
+    """Read the flat columns, and lists of symbols. These stay dictionaries until their size is checked."""
+    metadata = pq.read_metadata(pa.BufferReader(data))
+    fields = metadata.schema.to_arrow_schema()
+    table = read_parquet(data, path, [field.name for field in fields if not pa.types.is_nested(field.type)])
+    for place, leaf in enumerate(metadata.schema):
+        name, *inner = leaf.path.split(".")
+        if inner[:-1] == ["list"] and leaf.physical_type == "BYTE_ARRAY" and plain(name) in SYNONYMS["news"]["key"]:
+            count = sum(metadata.row_group(n).column(place).num_values for n in range(metadata.num_row_groups))
+            check_unpacked(path, 8 * count, len(data))
+            lists = read_parquet(data, path, [name], [leaf.path])[name]
+            lengths = (pc.max(pc.binary_length(chunk.values.dictionary)).as_py() or 0 for chunk in lists.chunks)
+            check_unpacked(path, count * max(lengths, default=0), len(data))
+            table = table.append_column(name, lists)
+    return table
 
 
 def _feather(data: bytes, path: Path) -> pa.Table:
@@ -150,30 +166,13 @@ def _from_dbn(data: bytes) -> bytes:
     return text.getvalue()
 
 
-def _as_utf8(data: bytes) -> tuple[bytes, str]:
-    """Return text as UTF-8, with the encoding that it had instead. That is the one which shows most known names."""
-    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)) or data[1:4:2] == b"\0\0":
-        return data.decode("utf-16").encode(), "UTF-16"
-    data = data.removeprefix(BOM_UTF8)
-    with suppress(UnicodeError):
-        return data if data.isascii() else data.decode().encode(), ""
-    if b"\0" in data[:SAMPLE_BYTES]:
-        raise ArchiveError("is not CSV, JSON, Parquet, Feather or DBN; convert it to one of these")
-
-    def known(encoding: str) -> int:
-        return _known(re.split(f"[{SEPARATORS}\n]", data[:2_000].decode(encoding, "replace")))
-
-    for encoding in sorted(LEGACY_ENCODINGS, key=known, reverse=True):
-        with suppress(UnicodeError):
-            return data.decode(encoding).encode(), encoding
-    raise AssertionError  # latin-1 decodes anything
-
-
 def _known(cells: Sequence[str]) -> int:
     return sum(plain(cell) in KNOWN for cell in cells if not cell[-1:].isdigit() or "_" in cell)
 
 
 def _is_data(cells: Sequence[str]) -> bool:
+    if plain(cells[0]) in ("date", "datetime", "trade_date", "ticker", "日期", "日付"):  # Asia's tickers are numbers
+        return False
     return 3 * sum(bool(_VALUE.match(cell.strip())) for cell in cells) > sum(map(bool, cells))
 
 
@@ -212,9 +211,16 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
 
 def _csv(data: bytes, report: Report) -> pa.Table:
     """Read every column as text. The mapping decides later which are numbers and times."""
-    sample = [line[0] for line in islice(re.finditer(rb"[^\r\n]*(?:\r\n?|\n)|.+", data[:SAMPLE_BYTES]), SAMPLE_LINES)]
-    separator, start, names = _layout([line.decode(errors="replace").rstrip("\r\n") for line in sample])
-    names, body = _distinct(names), pa.py_buffer(data)[sum(map(len, sample[:start])) :]
+    if layout := csv_layout(data[:SAMPLE_BYTES]):
+        separator, offset, names = layout
+    else:
+        sample = [
+            line[0] for line in islice(re.finditer(rb"[^\r\n]*(?:\r\n?|\n)|.+", data[:SAMPLE_BYTES]), SAMPLE_LINES)
+        ]
+        separator, start, names = _layout([line.decode(errors="replace").rstrip("\r\n") for line in sample])
+        offset = sum(map(len, sample[:start]))
+    quote = False if layout and has_stray_quotes(data, separator, len(names)) else '"'
+    names, body = _distinct(names), pa.py_buffer(data)[offset:]
     skipped: list[pa_csv.InvalidRow] = []
 
     def skip(row: pa_csv.InvalidRow) -> str:
@@ -226,11 +232,20 @@ def _csv(data: bytes, report: Report) -> pa.Table:
     table = pa_csv.read_csv(
         body,
         read_options=pa_csv.ReadOptions(column_names=names, use_threads=False),
-        parse_options=pa_csv.ParseOptions(delimiter=separator, newlines_in_values=True, invalid_row_handler=skip),
+        parse_options=pa_csv.ParseOptions(
+            delimiter=separator, quote_char=quote, newlines_in_values=True, invalid_row_handler=skip
+        ),
         convert_options=pa_csv.ConvertOptions(
             column_types=dict.fromkeys(names, pa.string()), null_values=[""], strings_can_be_null=True
         ),
     )
+    short = {row.text.encode() for row in skipped if row.actual_columns == len(names) - 1}
+    if len(short) > 1 and plain(names[-1]) in SYNONYMS["bars"]["volume"]:  # Stooq ends a row early if it has no volume
+        padded = re.sub(
+            rb"(?m)^[^\r\n]+(?=[\r\n])", lambda line: line[0] + separator.encode() * (line[0] in short), data
+        )
+        if padded != data:
+            return _csv(padded, report)
     count = table.num_rows + len(skipped)
     for row in skipped:
         if row.number == count and row.actual_columns == 1 and not re.match(r"\W*\d", row.text):
@@ -254,10 +269,17 @@ def _distinct(names: Sequence[str]) -> list[str]:
 
 def _json(data: bytes, path: Path, report: Report) -> pa.Table:
     """Read JSON lines, or the rows in one JSON value."""
-    whole = _rows_in(try_decode(data))
+    value, has_texts = _decode(data), names_texts(data[:SAMPLE_BYTES])
+    whole = _rows_in(value)
+    if (
+        has_texts
+        and isinstance(value, dict)
+        and len(texts := json_texts(value)) >= (min(2, len(whole)) if whole else 1)
+    ):
+        whole = texts
     records: dict[int, dict[str, Any]] = {}
     for row, each in enumerate(lines(io.BytesIO(data), path) if whole is None else whole, 1):
-        record = try_decode(each) if whole is None else each
+        record = _decode(each) if whole is None else each
         if isinstance(record, dict | list):
             records[row] = record if isinstance(record, dict) else {str(n): cell for n, cell in enumerate(record, 1)}
         elif record is not None:
@@ -266,7 +288,16 @@ def _json(data: bytes, path: Path, report: Report) -> pa.Table:
             report.drop("not valid JSON", 1, f"row {row}: {each.decode('utf-8', 'replace')}")
     if not records and report.dropped:
         raise ArchiveError("is neither JSON lines nor one JSON array")
+    if has_texts:  # a row may be a page of texts
+        found = [(row, text) for row, record in records.items() for text in json_texts(record) or [record]]
+        return record_table([text for _, text in found], [row for row, _ in found])
     return record_table(list(records.values()), list(records))
+
+
+def _decode(data: bytes) -> object:
+    """Return a JSON value, or None. Python writes NaN for a missing field, which JSON does not allow."""
+    value = try_decode(data)
+    return try_decode(re.sub(rb'(?<!\\)": NaN\b', b'": null', data)) if value is None and b"NaN" in data else value
 
 
 def _rows_in(value: object, depth: int = 3) -> list[Any] | None:

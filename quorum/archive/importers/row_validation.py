@@ -15,7 +15,9 @@ from quorum.archive.importers.report import CONFLICT, DUPLICATE
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
 from quorum.archive.layout import DEPTH, MARKET_KINDS, SCHEMAS, with_depth
 from quorum.connectors.external_data import utc
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.market import BAD_DEPTH
+from quorum.schemas.fields import EARLIEST_NS
 
 _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}
 
@@ -51,6 +53,11 @@ def _keep_requested_time(batch: Batch) -> None:
     for is_inside, bound in ((pc.greater_equal, batch.settings.start_ns), (pc.less, batch.settings.end_ns)):
         if bound is not None:
             batch.table = batch.table.filter(is_inside(batch.table["observed_at"], bound).fill_null(fill_value=True))
+    if batch.report.interval_ns >= NS_PER_DAY:  # long histories, such as that of the S&P 500
+        is_early = batch.table["number"].to_numpy() < EARLIEST_NS
+        if is_early.any() and not is_early.all():
+            batch.note(f"{is_early.sum():,} bars were left out, because an archive begins in {utc(EARLIEST_NS)[:4]}")
+            batch.table = batch.table.filter(~is_early)
     batch.report.rows_outside = before - batch.table.num_rows
 
 
@@ -83,7 +90,10 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
 
 
 def _drop_duplicates(batch: Batch) -> None:
-    """Drop all but the first row of each id. Rows that differ only in their time of receipt are exact duplicates."""
+    """Drop all but the first row of each id. Rows that differ only in their time of receipt are exact duplicates.
+
+    So is a text that was collected again, perhaps with more retweets.
+    """
     table, is_market = batch.table, batch.kind in MARKET_KINDS
     ids = table["number" if is_market else "id"].combine_chunks()
     codes = (ids if is_market else ids.dictionary_encode().indices).to_numpy()
@@ -96,7 +106,7 @@ def _drop_duplicates(batch: Batch) -> None:
         return
     repeats = np.flatnonzero(firsts[groups] != np.arange(table.num_rows))
     one, other = table.take(repeats), table.take(firsts[groups[repeats]])
-    compared = (name for name in SCHEMAS[batch.kind].names if name != "observed_at")
+    compared = _NOT_EMPTY.get(batch.kind) or (name for name in SCHEMAS[batch.kind].names if name != "observed_at")
     equal = np.logical_and.reduce([pc.equal(one[name], other[name]).to_numpy() for name in compared])
     for found, reason in ((np.flatnonzero(equal), DUPLICATE), (np.flatnonzero(~equal), CONFLICT)):
         for at in found[:1]:

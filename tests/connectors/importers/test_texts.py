@@ -12,10 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import NO_TEXT, Report
 from quorum.archive.importers.settings import Settings
 from quorum.schemas.checks import check
-from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import MAX_TEXT_CHARS
 from tests.connectors.importers.files import NEWS, TWEETS, imported, rows, text_file
@@ -60,11 +59,9 @@ def test_the_source_option_replaces_only_missing_authors(tmp_path: Path) -> None
     assert [row["author"] for row in found] == ["a", "someone", "someone"]
 
 
-def test_rejects_texts_without_an_author_or_a_key(tmp_path: Path) -> None:
-    with pytest.raises(ArchiveError, match="the file has no author or publisher; set --source"):
-        import_texts(tmp_path, Settings(kind="tweets", key="BTC"), {"id": "1", "text": "x"})
-    with pytest.raises(ArchiveError, match="the file has no keys; set --key"):
-        import_texts(tmp_path, Settings(kind="tweets", source="s"), {"id": "1", "text": "x"})
+def test_a_text_without_an_author_or_a_key_is_about_the_market(tmp_path: Path) -> None:
+    (tweet,), _ = import_texts(tmp_path, Settings(kind="tweets"), {"id": "1", "text": "x"})
+    assert (tweet["author"], tweet["key"]) == ("unknown", "market")
 
 
 def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) -> None:
@@ -75,8 +72,8 @@ def test_tweets_are_keyed_by_their_own_symbols_if_no_key_is_set(tmp_path: Path) 
         {"id": "1", "symbol": "JPM", "text": "x"},
         {"id": "2", "symbol": None, "text": "x"},
     )
-    assert [(row["id"], row["key"]) for row in found] == [("1", "AAPL"), ("1/JPM", "JPM")]
-    assert report.dropped["key is missing or cannot be read"].rows == 1
+    assert [(row["id"], row["key"]) for row in found] == [("1", "AAPL"), ("1/JPM", "JPM"), ("2", "market")]
+    assert not report.dropped
 
 
 @pytest.mark.parametrize("listed", ["AAPL,MSFT", "AAPL; MSFT; AAPL", "AAPL|MSFT", "['AAPL', 'MSFT']", ["AAPL", "MSFT"]])
@@ -88,7 +85,7 @@ def test_a_text_that_lists_several_symbols_is_stored_for_each(tmp_path: Path, li
     assert (report.rows_read, report.rows_kept) == (2, 2)
 
 
-@pytest.mark.parametrize(("zone", "hours"), [("", 0), ("America/New_York", 5)])
+@pytest.mark.parametrize(("zone", "hours"), [("UTC", 0), ("", 5)])
 def test_a_text_with_only_a_date_is_known_when_that_day_has_ended(tmp_path: Path, zone: str, hours: int) -> None:
     (tweet,), _ = import_texts(tmp_path, replace(TWEETS, tz=zone), {"ts": "2017-03-01", "text": "x"})
     assert tweet["observed_at"] == (1_488_412_800 + 3_600 * hours) * 10**9
@@ -120,16 +117,13 @@ def test_truncates_long_texts_and_drops_empty_ones(tmp_path: Path) -> None:
     )
     assert [len(row["text"]) for row in found] == [MAX_TEXT_CHARS]
     assert "text: truncated to 20,000 characters in 1 rows" in report.notes
-    assert (report.rows_read, report.rows_kept, report.dropped["text is empty"].rows) == (3, 1, 2)
+    assert (report.rows_read, report.rows_kept, report.rows_dropped) == (3, 1, 2)
 
 
-def test_keeps_the_first_of_several_texts_with_the_same_id(tmp_path: Path) -> None:
+def test_of_texts_with_the_same_id_only_repetitions_are_dropped(tmp_path: Path) -> None:
     found, report = import_texts(tmp_path, TWEETS, *({"id": "1", "text": text} for text in ("x", "x", "other")))
-    assert [row["text"] for row in found] == ["x"]
+    assert [row["text"] for row in found] == ["x", "other"]
     assert report.dropped["exact duplicate of an earlier row"].example == "row 2: 1, as row 1"
-    assert (
-        report.dropped["same id as an earlier row but other values; the first is kept"].example == "row 3: 1, as row 1"
-    )
 
 
 def test_missing_ids_are_derived_from_the_text_or_the_url(tmp_path: Path) -> None:
@@ -137,7 +131,7 @@ def test_missing_ids_are_derived_from_the_text_or_the_url(tmp_path: Path) -> Non
         tmp_path, NEWS, {"title": "x", "url": "http://a"}, {"title": "x"}, {"title": "y"}, {"title": " "}
     )
     assert len({row["id"] for row in found}) == 3
-    assert report.dropped["title is empty"].rows == 1
+    assert report.dropped[NO_TEXT].rows == 1
     again, _ = import_texts(tmp_path, NEWS, {"title": "y"})
     assert again[0]["id"] in {row["id"] for row in found}
 
@@ -151,7 +145,7 @@ def test_kept_texts_are_valid_and_every_row_is_counted(
         who = "author" if kind is TweetPosted else "source"
         found, report = import_texts(
             tmp_path_factory.mktemp("any"),
-            settings if any(not name.strip(" ") for name, _, _ in texts) else replace(settings, source=""),
+            replace(settings, source=""),
             *({who: name, field: words, "id": id_} for name, words, id_ in texts),
         )
         for row in found:

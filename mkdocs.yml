@@ -38,6 +38,7 @@ nav:
           - machine-learning.md
       - Data:
           - data.md
+          - instruments.md
           - corporate-actions.md
           - producing.md
           - feeds.md

@@ -5,7 +5,7 @@ defaults: recommended             # for what is left out: breakers on, time limi
 archive: archive                  # market data and texts, relative to this file
 currency: USD
 cash: 100000
-instruments:                      # with the step of a quantity; `shortable: false` drops all shorts
+instruments:                      # with what the archive does not define; `shortable: false` drops all shorts
   - {id: BTC/USD@synthetic, lot_size: 0.0001, tick_size: 0.01, shortable: true}
 features: {bar_s: 60, ema_fast: 60, ema_slow: 240}  # bar in seconds, averages in bars
 text: {keys: [BTC]}               # use only texts about these; [] uses all

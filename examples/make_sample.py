@@ -14,17 +14,18 @@ import numpy as np
 from quorum.agents.common.money import CENT
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.replay.synthetic.market import daily_bars, joined
-from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.starter import book_yaml
 
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 SAMPLE = Scenario(instruments=(BTC, ETH), days=6, seed=14, fake_news=True)
 EXPORTED = Scenario(days=120, bar_min=240)
+TERMS = {"lot_size": CENT / 100, "tick_size": CENT, "shortable": True}
 SCHEMA = "../docs/book.schema.json"
 BOOKS = {
     "btc.yaml": book_yaml(
         "btc",
-        Fitted((Traded(BTC, tick_size=CENT, shortable=True),)),
+        Fitted(({"id": BTC} | TERMS,)),
         "consensus",
         "archive",
         file="examples/btc.yaml",
@@ -33,7 +34,7 @@ BOOKS = {
     ),
     "pair.yaml": book_yaml(
         "pair",
-        Fitted((Traded(BTC, tick_size=CENT, shortable=True), Traded(ETH, tick_size=CENT, shortable=True))),
+        Fitted(({"id": BTC} | TERMS, {"id": ETH} | TERMS)),
         "advisory",
         "archive",
         file="examples/pair.yaml",

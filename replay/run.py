@@ -200,6 +200,7 @@ def run_facts(engine: Backtest, gateway: ReplayGateway, source: Archive) -> dict
         **({"refused": dict(sorted(refused.items()))} if refused else {}),
         **({"has_session": True} if source.has_session else {}),
         **({"unmodeled": source.unmodeled} if source.unmodeled else {}),
+        **({"unused": unused} if (unused := source.unused()) else {}),
     }
 
 

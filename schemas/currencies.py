@@ -16,6 +16,8 @@ NATIONAL = frozenset(
     KWD KZT LKR MAD MXN MYR NGN NOK NZD OMR PEN PHP PKR PLN QAR RON RSD RUB SAR SEK SGD THB TRY TWD UAH USD VND ZAR
     """.split()
 )
+SUBUNITS = {"GBp": "GBP", "GBX": "GBP", "ZAc": "ZAR", "ZAC": "ZAR", "ILA": "ILS"}
+"""Currencies by the codes of their hundredths."""
 _COINS = frozenset({"BTC", "XBT", "ETH", "BNB"})
 _QUOTES = "|".join(sorted(DOLLARS | NATIONAL | _COINS))
 _BASES = (

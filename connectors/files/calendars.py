@@ -29,11 +29,18 @@ def names() -> dict[str, str]:
     return stored("names")
 
 
+def sessions_on(name: str, dates: list[str]) -> dict[str, list[str]]:
+    """Return the sessions that an exchange had on an ordinary day at the time of each date."""
+    hours = stored(names()[name])
+    weeks = sorted(hours.get("before", {}).items())
+    return {date: next((week for end, week in weeks if date < end), hours)["sessions"] for date in dates}
+
+
 def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
     """Return a book's settings with the hours of every exchange that an instrument names.
 
-    A calendar with `sessions` is the book's own. One without adds its dates to the exchange's. Raises BookError for an
-    unknown name.
+    A calendar with `sessions` is the book's own. One without adds its dates to the exchange's, and its special days
+    replace the exchange's holidays. Raises BookError for an unknown name.
     """
     listed, defined = data.get("instruments"), data.get("calendars", {})
     if not isinstance(listed, list) or not isinstance(defined, dict):
@@ -49,6 +56,8 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
                 " or list its sessions under `calendars`"
             )
         hours = {"sessions": ["00:00-24:00"], "days": [*WEEKDAYS]} if name == ALWAYS else stored(names()[name])
+        if isinstance(opened := own.get("special_days"), dict):
+            hours["holidays"] = [day for day in hours.get("holidays", ()) if day not in opened]
         defined = defined | {name: hours | {field: _joined(hours.get(field), value) for field, value in own.items()}}
     return data | {"calendars": defined}
 

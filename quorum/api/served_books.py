@@ -50,6 +50,7 @@ class RunSummary(msgspec.Struct, kw_only=True):
     log: LogMode
     end_equity: float
     caveats: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
     stopped: dict[str, str | float] | None = None
     metrics: dict[str, float | None] = msgspec.field(default_factory=dict)
 

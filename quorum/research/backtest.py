@@ -83,7 +83,9 @@ def replay(
         from quorum.research.frames import SIGNAL_RULE, Frames  # noqa: PLC0415 - loads the importers
 
         frames, rule = Frames(bars, series or {}, signal), rule or (None if signal is None else SIGNAL_RULE)
-        book, archive = frames.stored(book, lambda given: build_book(*changed_settings(given, rule, params, changes)))
+        book, archive = frames.stored(
+            book, lambda given, place: build_book(*changed_settings(given, rule, params, changes, place))
+        )
         _warn(frames.losses)
     data, path = changed_settings(book, rule, params, changes, archive)
     built = build_book(data, path)

@@ -46,7 +46,7 @@ def changed_settings(
         data = _merged(data, {"strategy": {"with": plain(params)}})
     sections = {name: value for name, value in changes.items() if "." not in name}
     paths = {name: value for name, value in changes.items() if "." in name}
-    return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), archive), path
+    return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), path.parent, archive), path
 
 
 def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:

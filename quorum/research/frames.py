@@ -24,6 +24,7 @@ from quorum.archive.importers.run import import_files, read_batches
 from quorum.archive.importers.series import with_ids
 from quorum.archive.importers.settings import Settings, check_key
 from quorum.archive.importers.symbols import SYMBOL
+from quorum.archive.instruments import catalog
 from quorum.archive.layout import write
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.strict_yaml import parse_yaml
@@ -66,15 +67,15 @@ class Frames:
             raise BookError(f"{name} must have a finite number or NaN for each of the {len(self._bars):,} rows of bars")
         return values
 
-    def stored(self, book: BookLike | None, build: Callable[[BookLike], Book]) -> tuple[BookLike, Path]:
+    def stored(self, book: BookLike | None, build: Callable[[BookLike, Path | None], Book]) -> tuple[BookLike, Path]:
         """Write the archive. Return the book, or without one a book that fits the bars, and the archive's folder."""
         try:
             Path("runs").mkdir(exist_ok=True)
             with TemporaryDirectory(dir="runs", prefix=".") as folder:
                 self._root = Path(folder) / "archive"
-                self._import_bars(None if book is None else build(book))
+                self._import_bars(None if book is None else build(book, None))
                 book = self._fitted_book() if book is None else book
-                return book, self._finish(build(book))
+                return book, self._finish(build(book, self._root))
         except OSError as error:
             raise ArchiveError(f"runs: the frames cannot be saved there: {error.strerror}") from None
 
@@ -89,7 +90,7 @@ class Frames:
     def _fitted_book(self) -> dict[str, Any]:
         """Return the book that `quorum new` would write for the bars. It can short if the signal does."""
         fitted, shorts = fitted_to(str(self._root), ()), bool(np.any(self._columns.get(SIGNAL, 0) < 0))
-        fitted = fitted._replace(instruments=tuple(each._replace(shortable=shorts) for each in fitted.instruments))
+        fitted = fitted._replace(instruments=tuple(each | {"shortable": shorts} for each in fitted.instruments))
         return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule="ema_cross")))
 
     def _finish(self, book: Book) -> Path:
@@ -98,7 +99,7 @@ class Frames:
             self._write_columns(book)
         for n, (name, table) in enumerate(self._dated.items()):
             self._write_dated(name, table, self._saved(f"series-{n}", table))
-        files = sorted(self._root.rglob("*.parquet"))
+        files = [*sorted(self._root.rglob("*.parquet")), self._root / catalog.KEY]
         place = Path("runs") / f"data-{sha256(b''.join(map(Path.read_bytes, files))).hexdigest()[:16]}"
         return place if place.exists() else self._root.rename(place)
 
@@ -121,7 +122,8 @@ class Frames:
             values = column[rows[ROW].to_numpy() - 1]
             own = rows.append_column("value", pa.array(values, from_pandas=True)).drop_null()
             keys = own["key"].combine_chunks().dictionary_encode().indices.to_numpy()
-            own = own.filter(np.diff([keys, own["value"].to_numpy()], prepend=np.nan).any(axis=0))
+            is_last = np.diff(keys, append=-1) != 0  # or the series would seem to end at its last change
+            own = own.filter(is_last | np.diff([keys, own["value"].to_numpy()], prepend=np.nan).any(axis=0))
             columns = {"key": own["key"], "occurred_at": own["at"], "observed_at": own["at"], "reading": own["value"]}
             write(self._root, "series", with_ids(pa.table(columns | {"name": pa.repeat(name, len(own))})), name)
 

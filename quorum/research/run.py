@@ -127,7 +127,8 @@ class Run(Displayed):
 
     def _parts(self) -> Sequence[str | Table]:
         summary = self.summary
-        return f"{summary.book}, {summary.start} to {summary.end}, in {self.folder}", *self.caveats, self.metrics
+        title = f"{summary.book}, {summary.start} to {summary.end}, in {self.folder}"
+        return title, *self.caveats, *summary.notes, self.metrics
 
     @cached_property
     def _results(self) -> Results:

@@ -14,7 +14,7 @@ from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.book.voters import ModelSettings, reserved_fields
-from quorum.schemas.currencies import currency_of, is_same_money
+from quorum.schemas.currencies import SUBUNITS, currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.fields import MAX_ITEMS
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
@@ -262,7 +262,8 @@ def _currency_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for i, instrument in enumerate(book.instruments):
         quote, field = instrument.quoted_in, f"instruments[{i}]"
         wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
-        if quote_of(instrument.id) and not is_same_money(currency_of(instrument.id) or quote, quote):
+        named = currency_of(instrument.id) or quote
+        if quote_of(instrument.id) and not is_same_money(named, quote) and SUBUNITS.get(named) != quote:
             yield f"{field}.currency", f"is not the one that {instrument.id} names; remove it"
         elif quote in conversions and book.accounts:
             yield f"{field}.id", f"{wrong}; a real account converts nothing, so use a book with `currency: {quote}`"

@@ -24,7 +24,7 @@ from quorum.schemas.book.settings import Section
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from quorum.storage.book.files import load_book, parse_settings
-from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.starter import book_yaml
 from tests.cli.commands import quorum
 from tests.cli.commands import refusal as command_refusal
@@ -118,7 +118,9 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     archive(
-        Path("archive"), bars=[*moving(50, "SPY/USD@x"), *moving(50, ETH, digits=1)], tweets=[tweet("a", key="SPY")]
+        Path("archive"),
+        bars=[*moving(50, "SPY/USD@x"), *moving(50, ETH, digits=1)],
+        tweets=[tweet(key, key=key) for key in ("SPY", "QQQ", "market")],
     )
     path = Path("deep") / "My first Book!.yaml"
     result = run(path)
@@ -127,18 +129,18 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
     book = load_book(path)
     assert (book.name, book.strategy.mode, book.archive) == ("my-first-book", "consensus", "../archive")
     assert [(each.id, each.tick_size, str(each.lot_size)) for each in book.instruments] == [
-        (ETH, None, "1"),
+        (ETH, None, "0.0001"),
         ("SPY/USD@x", None, "1"),
     ]
     assert (book.analysts.models, book.consensus.agree) == (("vader", "textblob", "trend"), 2)
-    assert (book.consensus.fallback, book.text.keys) == ("", ("SPY",))
+    assert (book.consensus.fallback, book.text.keys) == ("", ("SPY", "market"))
 
 
 def test_a_book_for_data_without_volume_has_no_volume_limit(tmp_path: Path) -> None:
     rows = [(*row[:-2], 0.0, row[-1]) for row in moving(2000)]
     archive(tmp_path / "a", bars=rows)
     assert quorum("new", tmp_path / "b.yaml", "--archive", tmp_path / "a").code == 0
-    assert load_book(tmp_path / "b.yaml").venue.max_volume_pct is None
+    assert load_book(tmp_path / "b.yaml").instruments[0].volume == "none"
 
 
 def test_command_line_options_reach_the_book(tmp_path: Path) -> None:
@@ -179,7 +181,10 @@ def test_creates_a_valid_book_in_every_mode(mode: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("rule", ["", "rsi_reversion"])
 @pytest.mark.parametrize(
     "fitted",
-    [Fitted((Traded("A@x"),)), Fitted((Traded("A/USD:USD-240329@x"),), 86_400, has_volume=False, has_texts=False)],
+    [
+        Fitted(({"id": "A@x", "lot_size": 1},)),
+        Fitted(({"id": "A/USD:USD-240329@x", "lot_size": 1},), 86_400, has_texts=False),
+    ],
 )
 def test_the_starter_has_at_most_30_lines_and_the_full_book_is_the_same(mode: str, rule: str, fitted: Fitted) -> None:
     short, full = (book_yaml("b", fitted, mode, "a", file="b.yaml", rule=rule, full=full) for full in (False, True))
@@ -277,7 +282,9 @@ def test_rejects_a_path_that_cannot_be_written(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("hostile", ["a # b", "a: b", "'", '"', "null", "~", "- x", "{a}", "*x", "&x", "€", "1.0"])
 def test_yaml_special_characters_in_values_survive_a_round_trip(hostile: str) -> None:
-    text = book_yaml("b", Fitted((Traded(f"{hostile.replace(' ', '')}@x"),)), "consensus", hostile, file="b.yaml")
+    text = book_yaml(
+        "b", Fitted(({"id": f"{hostile.replace(' ', '')}@x", "lot_size": 1},)), "consensus", hostile, file="b.yaml"
+    )
     book: dict[str, Any] = yaml.safe_load(text)
     assert book["archive"] == hostile
     assert book["instruments"][0]["id"] == f"{hostile.replace(' ', '')}@x"

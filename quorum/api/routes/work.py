@@ -94,6 +94,7 @@ class Upload(BaseModel, extra="forbid"):
     source: Word = ""
     max_lost_pct: Word = ""
     map: Word = Field(default="", description="OURS=THEIRS, separated by commas.")
+    define: Word = Field(default="", description="FACT=VALUE, separated by spaces.")
 
 
 @router.get("/workspace", **returns(Bases))
@@ -105,7 +106,7 @@ def list_bases(jobs: Working) -> Json:
 @router.post("/archives", **returns(Job))
 async def upload(request: Request, jobs: Working, sent: Annotated[Upload, Query()]) -> Json:
     """Import the files in the body, one after the other and at most 512 MiB in all, into a new archive."""
-    from quorum.archive.importers.symbols import ENDINGS  # noqa: PLC0415 - slow to import
+    from quorum.archive.importers.file_names import ENDINGS  # noqa: PLC0415 - slow to import
 
     for file in sent.file:
         if not re.fullmatch(r"[\w^][\w .,()=+^@&!-]*", file) or file.lower() in (BOOK, STUDY):
@@ -117,8 +118,9 @@ async def upload(request: Request, jobs: Working, sent: Annotated[Upload, Query(
     places = UPLOADS + "/{}", ARCHIVES + "/{}"
     name = check_name(sent.name or free_name(sent.file[0].partition(".")[0], jobs.workspace, *places))
     folder, archive = (each.format(name) for each in places)
-    options = [*sent.model_dump(exclude={"file", "size", "name", "map"}).items()]
+    options = [*sent.model_dump(exclude={"file", "size", "name", "map", "define"}).items()]
     options += [("map", each.strip()) for each in sent.map.split(",")]
+    options += [("define", each) for each in sent.define.split()]
     command = ["import", *(f"{folder}/{file}" for file in sent.file), "--into", archive]
     command += [f"--{option.replace('_', '-')}={value}" for option, value in options if value]
     store = partial(_store, request.stream(), sent, jobs.workspace, jobs.workspace.root / folder)

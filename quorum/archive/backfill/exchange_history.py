@@ -10,6 +10,7 @@ import asyncio
 import random
 import time
 from collections.abc import AsyncIterator, Callable
+from decimal import Decimal
 from difflib import get_close_matches
 from functools import partial
 from typing import Any, Self, TypeAlias
@@ -17,6 +18,7 @@ from typing import Any, Self, TypeAlias
 import aiohttp
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
 
+from quorum.archive.instruments.definition import Facts, read
 from quorum.connectors.external_data import printable
 from quorum.connectors.feeds.ccxt_exchange import (
     LONGEST_LAG_NS,
@@ -37,6 +39,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
 from quorum.connectors.lazy_ccxt import ccxt, exchange_like
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
+from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import VenueError
 
 Trade: TypeAlias = dict[str, Any]
@@ -93,6 +96,26 @@ class Venue:
     async def __aexit__(self, *_: object) -> None:
         """Close the connections."""
         await self._exchange.close()
+
+    def facts(self) -> Facts:
+        """Return what the exchange's list of markets says about this one."""
+        market = self._exchange.markets[self.symbol]
+        steps = market["precision"] if self._exchange.precisionMode == ccxt.TICK_SIZE else {}
+        numbers = {
+            "lot_size": steps.get("amount"),
+            "tick_size": steps.get("price"),
+            "multiplier": market["contractSize"],
+            "min_notional": market["limits"]["cost"]["min"],
+        }
+        return read(
+            f"the markets of {self.name}",
+            kind="perpetual" if market["swap"] else "future" if market["future"] else "crypto",
+            exchange=self.name,
+            currency=currency_of(self.symbol),
+            expiry=f"{market['expiryDatetime'][:19]}Z" if market["future"] and market["expiryDatetime"] else "",
+            volume="units",
+            **{name: f"{Decimal(str(number)).normalize():f}" for name, number in numbers.items() if number},
+        )
 
     def check(self, kind: str, timeframe: str) -> None:
         """Raise VenueError unless such rows of the market can be fetched without losing some."""

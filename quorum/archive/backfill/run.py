@@ -26,6 +26,9 @@ from quorum.archive.importers.report import Dropped, Gaps, Report
 from quorum.archive.importers.row_statistics import gaps
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.settings import Settings
+from quorum.archive.instruments.catalog import changing_catalog
+from quorum.archive.instruments.definition import Definition
+from quorum.archive.instruments.evidence import Clues, Evidence
 from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
 from quorum.archive.reader.files import SourceFile, read_columns
 from quorum.archive.reader.locate import Root, folder_files
@@ -61,10 +64,15 @@ class Outcome:
     """Gaps in the whole requested time, whether fetched now or earlier."""
     why_not_compared: str = ""
     """Why the stored bars could not be compared with the exchange's."""
+    definitions: dict[str, Definition] = field(default_factory=dict)
 
 
 async def backfill(
-    venue: Venue, store: Store, request: BackfillRequest, progress: Progress = lambda _: None
+    venue: Venue,
+    store: Store,
+    request: BackfillRequest,
+    progress: Progress = lambda _: None,
+    evidence: Evidence | None = None,
 ) -> Outcome:
     """Fetch what is missing. Raises VenueError, ArchiveError or StoreError; portions completed by then are kept."""
     venue.check(request.kind, request.timeframe)
@@ -87,6 +95,7 @@ async def backfill(
         await together(job.run(work) for _ in range(PORTIONS))
     units = {"bars": f"bars of {request.interval_ns / NS_PER_S:g} s", "funding": "funding rates"}
     outcome.gaps = gaps(job.numbers(), units.get(request.kind, "trade ids"))
+    outcome.definitions = job.define(evidence or Evidence({}))
     return outcome
 
 
@@ -159,6 +168,19 @@ class _Job:
             yield (ends[:1] - 1) // step - 1, ends[:1]
             yield from ((opened // step, at) for opened, at in self._stored("number"))
             yield (ends[1:] - 1) // step, ends[1:]
+
+    def define(self, evidence: Evidence) -> dict[str, Definition]:
+        """Enter the market into the archive's catalog, with the first of its stored rows as the sample."""
+        kind, key = self.request.kind, self.request.instrument
+        spans = portions((self.outcome.begins_ns, self.request.until_ns), kind)
+        if (first := next((file for lo, _ in spans for file in self._files(lo)), None)) is None:
+            return {}
+        if kind == "funding":
+            evidence.add_extra(kind, [key])
+        else:
+            evidence.add_prices(kind, read_columns(first, SCHEMAS[kind].names), {key: Clues(self.venue.facts())})
+        with changing_catalog(self.store) as catalog:
+            return evidence.enter(catalog)
 
     def _stored(self, column: str) -> Iterator[tuple[Ints, Ints]]:
         for lo, hi in portions((self.outcome.begins_ns, self.request.until_ns), self.request.kind):

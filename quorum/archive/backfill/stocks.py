@@ -17,11 +17,11 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.keys import ALPACA_KEYS
+from quorum.schemas.currencies import SUBUNITS
 from quorum.schemas.errors import ArchiveError
 
 DOWNLOADS = "_downloads"
 """Folder of the archive with the downloaded files. Readers skip it."""
-_IN_CENTS = {"GBp": "GBP", "ZAc": "ZAR", "ILA": "ILS"}
 
 
 class Stock(NamedTuple):
@@ -40,7 +40,8 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
     yfinance.config.debug.hide_exceptions = False
     ticker = yfinance.Ticker(symbol)
     table, currency = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False), ticker.history_metadata["currency"]
-    stock, shares, unit = Stock(_IN_CENTS.get(currency, currency), [], []), 1.0, 100 if currency in _IN_CENTS else 1
+    whole = "USD" if currency == "USX" else SUBUNITS.get(currency, currency)  # a future's multiplier expects its cents
+    stock, shares, unit = Stock(whole, [], []), 1.0, 100 if currency in SUBUNITS else 1
     stated, before = distributions(table["Dividends"], table.get("Capital Gains", 0.0)), table["Close"].ffill().shift()
     factors = table["Adj Close"] / table["Close"]
     implied = before * (1 - factors.shift() / factors)

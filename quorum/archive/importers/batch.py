@@ -14,6 +14,8 @@ from quorum.archive.importers.raw_tables import NO_ROWS, ROW
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.settings import Settings
 from quorum.archive.importers.vendors import UNKNOWN, Vendor
+from quorum.archive.instruments.definition import Facts
+from quorum.archive.instruments.evidence import Clues
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 
@@ -39,6 +41,10 @@ class Batch:
     numbered: bool = True
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
     vendor: Vendor = UNKNOWN
+    told: Facts = field(default_factory=dict)
+    """What the file tells about all of its instruments."""
+    clues: dict[str, Clues] = field(default_factory=dict)
+    """All that the source tells about each instrument."""
     used: set[str] = field(default_factory=set)
     """Fields of `Settings` that the reader had a use for; see `check_used`."""
 

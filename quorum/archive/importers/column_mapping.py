@@ -5,20 +5,22 @@ by their values.
 from __future__ import annotations
 
 import re
-from collections import defaultdict
 from itertools import count, takewhile
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, fields_among, plain
-from quorum.archive.importers.column_types import floats, mostly, strings
-from quorum.archive.importers.dates import TIME_OF_DAY
+from quorum.archive.importers.column_types import floats, mostly, strings, times
+from quorum.archive.importers.dates import TIME_OF_DAY, as_iso
 from quorum.archive.importers.headerless import named_by_values, time_column
 from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.wide_tables import stacked, stacked_closes, symbol_columns
 from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
 from quorum.connectors.external_data import printable
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 
 CLOCK = "time_of_day"
@@ -40,7 +42,8 @@ REQUIRED = {
 """Columns besides a time that make a kind of row. A table is of the first kind that fits."""
 _STAND_INS = ("adjusted", "bid", "ask")
 _VOLUME_OF = re.compile("volume_(?!ma)")
-_WORDS = {name: field for field, names in SYNONYMS["bars"].items() for name in names if name[2:]}
+_OF_MARKETS = ("bars", "quotes", "trades", "funding", "actions")
+MANY_COLUMNS = 50
 _LEVELS = (
     "bid_px_{0:02} ask_px_{0:02} bid_sz_{0:02} ask_sz_{0:02}",
     "bids[{0}].price asks[{0}].price bids[{0}].amount asks[{0}].amount",
@@ -58,18 +61,27 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
         if name not in table.column_names:
             raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
     is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
-    told = (named_by_values(table) if is_unnamed else {}) | mapping
+    guessed = named_by_values(table) if is_unnamed else {}
+    told = {field: name for field, name in guessed.items() if name not in mapping.values()} | mapping
     if levels := _levels(table):
         told = dict(zip(("bid", "ask", "bid_size", "ask_size"), levels[0], strict=True)) | told
     bars = _named("bars", table, told)
+    if (rows := _in_rows(table, bars, told, batch)) is not table:
+        table, bars = rows, _named("bars", rows, told)
     are_bars = bars.keys() >= set(OHLC)
-    table = table if _is_complete("bars", bars) else _stacked(table)
-    kinds = [kind for kind in REQUIRED if wanted == TOPIC_FOLDERS[kind] or (wanted == "auto" and kind != "series")]
+    kinds = [
+        kind
+        for kind in REQUIRED
+        if wanted == TOPIC_FOLDERS[kind] or (wanted == "auto" and kind not in ("series", *TEXT_KINDS))
+    ]
     found = {"bars": bars} if are_bars and "bars" in kinds else {kind: _named(kind, table, told) for kind in kinds}
     kind = max(found, key=lambda each: (_is_complete(each, found[each]), len(found[each].keys() & REQUIRED[each])))
+    are_closes = not are_bars and _are_closes(table, found, batch)
+    kind = "bars" if are_closes else kind
     batch.report.kind, named = kind, found[kind]
-    if not _is_complete(kind, named):
+    if not (are_closes or _is_complete(kind, named)):
         missing = [field for field in REQUIRED[kind] if field not in named]
+        missing = ["close"] if missing == list(OHLC) else missing
         raise ArchiveError(
             f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
             f" --map {missing[0]}=COLUMN{', or use `quorum import series`' if wanted == 'auto' else ''}"
@@ -138,26 +150,50 @@ def _is_complete(kind: str, named: dict[str, str]) -> bool:
     return any(all(prefix + field in named for field in REQUIRED[kind]) for prefix in ("", *others))
 
 
-def _stacked(table: pa.Table) -> pa.Table:
-    """Turn columns such as `AAPL.Open` and `Close MSFT` into rows with a symbol. Other tables stay as they are."""
-    groups: dict[str, dict[str, str]] = defaultdict(dict)
-    for name in table.column_names:
-        text = re.sub(r"[()',]", "", name)
-        cuts = [(text[: at.start()], text[at.end() :]) for at in re.finditer("[ ._]", text[:100])]
-        if splits := [(one, other) for cut in cuts for one, other in (cut, cut[::-1]) if plain(one) in _WORDS]:
-            field, symbol = max(splits, key=lambda split: len(split[0]))
-            groups[symbol][_WORDS[plain(field)]] = name
-    groups = {symbol: named for symbol, named in groups.items() if named.keys() >= set(OHLC)}
-    if not groups:
+def _in_rows(table: pa.Table, bars: dict[str, str], told: dict[str, str], batch: Batch) -> pa.Table:
+    """Return a table that has columns for each symbol with rows for each instead. Other tables stay as they are."""
+    wanted = batch.settings.kind
+    is_market = table.num_columns > MANY_COLUMNS  # among so many tickers, some are bound to be O, H, L and C
+    if wanted not in ("auto", "bars") or (_is_complete("bars", bars) and not is_market):
         return table
-    others = table.drop_columns([name for named in groups.values() for name in named.values()])
-    parts = [
-        dict(zip(others.column_names, others.columns, strict=True))
-        | {field: strings(table[name]) for field, name in named.items()}
-        | {"symbol": pa.repeat(symbol, len(table))}
-        for symbol, named in groups.items()
-    ]
-    return pa.concat_tables(map(pa.table, parts), promote_options="default")
+    if not _is_complete("bars", bars) and (rows := stacked(table, has_close=_has_close(bars))) is not table:
+        return rows
+    is_other = any(_is_complete(kind, _named(kind, table, told)) for kind in _OF_MARKETS)
+    if (is_other and not is_market) or told.keys() - {"ts"} or not (time := told.get("ts") or time_column(table)):
+        return table
+    if "value" in table.column_names:  # a series of pandas, or a melted frame
+        return table.rename_columns({"value": "close"}) if wanted == "bars" and not _has_close(bars) else table
+    symbols = symbol_columns(table, time)
+    return stacked_closes(table, time, symbols, _even_step(table[time], None, batch), batch) if symbols else table
+
+
+def _has_close(bars: dict[str, str]) -> bool:
+    return "close" in bars or "adjusted_close" in bars
+
+
+def _are_closes(table: pa.Table, found: dict[str, dict[str, str]], batch: Batch) -> bool:
+    """Return whether the rows are bars with only a close. A `price` may also be that of a trade or a dividend."""
+    bars = dict(found.get("bars", {}))
+    others = {kind for kind, named in found.items() if _is_complete(kind, named)}
+    if not _has_close(bars) or bars.keys() & OHLC[:3] or others - {"trades", "actions"}:
+        return False
+    if "close" in batch.settings.mapping or batch.settings.kind == "bars":
+        return True
+    if "side" in found["trades"] or "action" in found["actions"] or not (bars.get("ts") or time_column(table)):
+        return False
+    _find_times(table, bars, batch)
+    step_ns = _even_step(table[bars["ts"]], table[bars[CLOCK]] if CLOCK in bars else None, batch) if "ts" in bars else 0
+    if "actions" in others:
+        return step_ns == NS_PER_DAY and "price" not in found["trades"]
+    return "price" not in found["trades"] or step_ns >= (NS_PER_DAY if others else NS_PER_MIN)
+
+
+def _even_step(column: pa.ChunkedArray, clock: pa.ChunkedArray | None, batch: Batch) -> int:
+    """Return the time between most rows in ns, or 0 if they are not evenly spaced. Months differ by a tenth."""
+    silent = Batch(batch.settings, batch.report.sibling(""), vendor=batch.vendor)
+    steps = np.diff(np.unique(times(as_iso(column, clock, silent), "").drop_null().to_numpy()))
+    usual = int(np.quantile(steps, 0.5, method="lower")) if len(steps) else 0
+    return usual if usual and np.mean(np.abs(steps - usual) <= usual / 10) >= 1 / 2 else 0
 
 
 def _find_times(table: pa.Table, named: dict[str, str], batch: Batch) -> None:

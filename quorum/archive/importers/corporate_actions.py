@@ -40,6 +40,7 @@ LEAST_SPLIT = 1.24
 """Smallest ratio by which an adjusted close tells a split. Less is taken as a dividend, which is worth the same."""
 CLEAR_SPLIT = 1.15
 """Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
+NEAR_SPLIT_BARS = 30
 FLOAT_NOISE = 2e-5
 """Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
 _STORED = SCHEMAS["actions"].set(1, pa.field("key", pa.string()))
@@ -151,14 +152,28 @@ def filled(batch: Batch, told: Iterable[Told]) -> Batch:
 
 def actions_of(batch: Batch) -> pa.Table:
     """Return the actions of a batch that has been examined, and count them in its report."""
-    table = batch.table
+    table, is_adjusted = batch.table, batch.report.prices == "adjusted"
     if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
-        told = [each for key, bars in by_value(table, "key") for each in _beside(key, bars, batch)]
+        told: list[Told] = []
+        for key, bars in by_value(table, "key"):
+            noted = batch.report.unmodeled.setdefault(key, {})
+            noted["dividends"] = []
+            if is_adjusted or not {"adjusted_close", "split"}.isdisjoint(bars.column_names):
+                noted["jumps"] = _unadjusted_splits(bars) if batch.vendor.name == "Yahoo" else []
+            told += () if is_adjusted else _beside(key, bars, batch)
         table = _table(told, batch) if told else table
+    elif is_adjusted:
+        for key in batch.report.keys:
+            note_actions_known(key, batch)
     if "action" not in table.column_names:
         return NO_ROWS
     batch.report.actions = dict(sorted(Counter(table["action"].to_pylist()).items()))
     return table.select(_STORED.names)
+
+
+def note_actions_known(key: str, batch: Batch) -> None:
+    """Note that a source accounts for all dividends and splits of an instrument, so that a replay asks for none."""
+    batch.report.unmodeled.setdefault(key, {}).update({"dividends": [], "jumps": []})
 
 
 # Lists
@@ -226,7 +241,7 @@ def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
         batch.note("prices are not adjusted for dividends, so a replay pays those that the file shows")
     elif batch.vendor.is_raw:
         batch.report.prices = "raw"
-        batch.note("prices are as they were traded, so a replay needs their corporate actions")
+        batch.note("prices are as they were traded, so a replay applies the corporate actions that you import")
     elif is_computed or is_known:
         batch.report.prices = "adjusted"
         batch.note(f"prices {'are' if is_known else 'look'} adjusted for splits or dividends, so a replay applies none")
@@ -237,9 +252,6 @@ def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
 def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     """Yield the actions that one instrument's bars show, except those that their prices include."""
     at, close, noted = bars["observed_at"].to_numpy(), bars["close"].to_numpy(), batch.report.unmodeled
-    noted.setdefault(key, {})["dividends"] = []
-    if batch.report.prices == "adjusted":
-        return
     read = {name: bars[name].to_numpy() for name in bars.column_names if name in ACTIONS}
     shown = {name: np.where(np.isfinite(column), column, 0.0) for name, column in read.items()}
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
@@ -258,6 +270,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
             paid = np.where(moves | (paid < slack), paid, 0)
         elif np.count_nonzero(moves & ~is_split & (falls < 1)) > 1 + np.count_nonzero(moves) // 10:
             noted[key]["dividends"], batch.report.prices = at[1:][moves].tolist(), ""
+            del noted[key]["jumps"]
             batch.note(f"{key}: the adjusted close is no multiple of the close, so it tells no dividends or splits")
             return
         else:
@@ -283,6 +296,18 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
         if clear.get(i, not clear or any(clear.values())):
             yield Told(key, starts[i], "split", simplest(float(ratios[i])))
     yield from (Told(key, starts[i], "dividend", float(paid[i])) for i in np.flatnonzero(paid > 0))
+
+
+def _unadjusted_splits(bars: pa.Table) -> list[int]:
+    """Return when prices that should be adjusted for their splits jump by one. Yahoo's may, weeks from its date."""
+    ratios = bars["split"].to_numpy() if "split" in bars.column_names else np.empty(0)
+    close, found = np.abs(bars["close"].to_numpy()), set[int]()
+    for i in np.flatnonzero(ratios > 0).tolist():
+        near, size = slice(max(i - NEAR_SPLIT_BARS, 0), i + NEAR_SPLIT_BARS), abs(log(ratios[i]))
+        if is_clear(ratios[i]):
+            fits = np.abs(np.abs(np.diff(np.log(close[near]))) - size) < size / 5
+            found.update(bars["observed_at"].to_numpy()[near][1:][fits].tolist())
+    return sorted(found)
 
 
 def _adjustments(close: Floats, adjusted: Floats) -> tuple[Floats, Floats]:

@@ -17,6 +17,9 @@ UNIX = r"^(1\d{9}|[2-9]\d{8})(\d{3}){0,3}(\.\d+)?$"
 ROWS, SHARE = 2_000, 0.9
 """Number of rows that are looked at, and the share of them that must fit."""
 MAX_SPREAD = 0.05
+_METASTOCK = {"symbol": "[A-Z]", "period": r"^([DWM]|\d\d?)$", "ts": r"^\d{6}$", "time_of_day": r"^\d{6}$"}
+_METASTOCK |= dict.fromkeys((*OHLC, "volume"), r"^[\d.]+$")
+"""The columns of MetaStock's text format. Only their order shows that six digits are a date."""
 
 
 def time_column(table: pa.Table) -> str:
@@ -30,6 +33,8 @@ def time_column(table: pa.Table) -> str:
 def named_by_values(table: pa.Table) -> dict[str, str]:
     """Return the file's column for each of ours that can be told."""
     table = table.slice(0, ROWS)
+    if table.num_columns == len(_METASTOCK) + 1 and all(map(mostly, table.columns, _METASTOCK.values())):
+        return {field: name for field, name in zip(_METASTOCK, table.column_names, strict=False) if field != "period"}
     if not (time := time_column(table)):
         return {}
     found, names = {"ts": time}, [name for name in table.column_names if name.isdigit()]

@@ -24,20 +24,47 @@ from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.column_types import floats, mostly, times
-from quorum.archive.importers.corporate_actions import Told, simplest, starts_of
+from quorum.archive.importers.corporate_actions import Told, note_actions_known, simplest, starts_of
+from quorum.archive.importers.file_names import symbol_in
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import SUSPICIOUS
-from quorum.archive.importers.symbols import instruments, symbol_in
+from quorum.archive.importers.symbols import instruments
 from quorum.archive.importers.vendors import Vendor
+from quorum.archive.instruments.definition import read
+from quorum.archive.instruments.exchanges import CRYPTO_EXCHANGES
+from quorum.archive.instruments.names import of_exchange
 from quorum.connectors.files.calendars import stored
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 
 _OF_DAY = re.compile(r"(\d{8})_(trade|quote)\.zip")
-_ZONES = {"usa": "America/New_York", "india": "Asia/Kolkata", "fxcm": "Etc/GMT+5"}
+_IN_UTC = "cme cbot nymex comex ice cfe sgx nyseliffe oanda interactivebrokers gdax ftx ftxus".split()
+_ZONES = {
+    **dict.fromkeys([*_IN_UTC, *map(str.lower, CRYPTO_EXCHANGES)], "UTC"),
+    "usa": "America/New_York",
+    "cboe": "America/New_York",
+    "india": "Asia/Kolkata",
+    "eurex": "Europe/Berlin",
+    "hkfe": "Asia/Hong_Kong",
+    "krx": "Asia/Seoul",
+    "ose": "Asia/Tokyo",
+    "fxcm": "Etc/GMT+5",
+    "cfd/fxcm": "UTC",
+    "future/ice/DX": "America/New_York",
+    **{f"index/usa/{ticker}": "America/Chicago" for ticker in ("SPX", "NDX", "VIX")},
+}
+"""LEAN's `dataTimeZone` by market, and its exceptions. The zone of any other market is asked for."""
 _EXCHANGES = {"usa": "XNYS", "india": "XBOM"}
-"""Zones by market. Those of the others are UTC."""
-_TYPES = ("equity", "forex", "cfd", "crypto", "cryptofuture", "future")
+_TYPES = {
+    "equity": "stock",
+    "index": "index",
+    "forex": "forex",
+    "cfd": "",
+    "crypto": "crypto",
+    "cryptofuture": "perpetual",
+    "future": "future",
+}
+"""Kinds of instruments by folder."""
 _INTERVALS = {"tick": 0, "second": NS_PER_S, "minute": NS_PER_MIN, "hour": 60 * NS_PER_MIN, "daily": NS_PER_DAY}
 _STILL_LISTED = "2049"
 _FLAGS = "exchange condition suspicious"
@@ -58,7 +85,12 @@ def pick_lean(path: Path, member: str, table: pa.Table, batch: Batch) -> Picked:
         if day:
             raise ArchiveError(f"not a LEAN path; expected {'|'.join(_TYPES)}/MARKET/RESOLUTION/SYMBOL/{path.name}")
         security, market, resolution = "", "", ""
-    zone = _ZONES.get(market, "UTC") if market else ""
+    ticker, folder = path.resolve().parent.name.upper() if day else symbol_in(path.name), f"{security}/{market}"
+    zone = _ZONES.get(f"{folder}/{ticker}") or _ZONES.get(folder) or _ZONES.get(market, "")
+    reason = f"LEAN's folder {folder}"
+    batch.told = read(reason, kind=_TYPES.get(security, "")) | of_exchange(
+        "XOSE" if market == "ose" else market, reason
+    )
     batch.vendor = Vendor("LEAN", zone, scale=10_000 if security in ("equity", "") else 1, is_raw=security == "equity")
     batch.settings = replace(batch.settings, interval_ns=_INTERVALS.get(resolution, batch.settings.interval_ns))
     is_quotes = day[2] == "quote" if day else table.num_columns > len(_BID.split()) * 2
@@ -72,7 +104,7 @@ def pick_lean(path: Path, member: str, table: pa.Table, batch: Batch) -> Picked:
         raise ArchiveError(f"{member!r} is not of the form {','.join(fields)}")
     picked = dict(zip(fields, table.columns[:-1], strict=False)) | {ROW: table[ROW]}
     expiry = re.search(r"_(\d{6,8})\.csv$", member)
-    symbol = (path.resolve().parent.name.upper() if day else symbol_in(path.name)) + (f"-{expiry[1]}" if expiry else "")
+    symbol = ticker + (f"-{expiry[1]}" if expiry else "")
     picked["symbol"] = pa.chunked_array([pa.repeat(symbol, len(table))])
     has_trades = security not in ("forex", "cfd", "") or batch.settings.kind == "ticks"
     batch.report.kind = "quotes" if is_quotes and has_trades else "bars"
@@ -142,6 +174,7 @@ def lean_actions(path: Path, batch: Batch) -> Iterator[Told]:
         if folder == "map_files":
             yield from [Told(key, starts[-1], "delisting")] if rows[-1][0] < _STILL_LISTED else []
             return
+        note_actions_known(key, batch)
         factors = ([float(cell) for cell in row[1:4]] for row in rows)
         for at, ((paid, split, close), (next_paid, next_split, _)) in zip(starts, pairwise(factors), strict=False):
             if (ratio := simplest(next_split / split)) != 1:

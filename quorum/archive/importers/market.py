@@ -3,24 +3,28 @@
 from __future__ import annotations
 
 from functools import reduce
+from typing import cast
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.archive.importers.bar_prices import bar_prices
 from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.clues import of_rows
 from quorum.archive.importers.column_mapping import LEVEL, Picked
 from quorum.archive.importers.column_names import OHLC
-from quorum.archive.importers.column_types import booleans, floats, integers, is_text, sides, times
+from quorum.archive.importers.column_types import booleans, floats, integers, sides, times
 from quorum.archive.importers.corporate_actions import ACTIONS, note_adjustment
-from quorum.archive.importers.numbers import numbers
+from quorum.archive.importers.file_names import symbol_in
+from quorum.archive.importers.numbers import is_blank, numbers
 from quorum.archive.importers.order_book import quotes_of_changes
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import BLANK
+from quorum.archive.importers.report import BLANK, Adjustment
 from quorum.archive.importers.symbols import instruments, of_symbol
 from quorum.archive.importers.timestamps import Subject, bar_times, event_times, with_times
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, base_of, market_id
-from quorum.schemas.currencies import NATIONAL, is_coin
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, market_id
+from quorum.schemas.currencies import NATIONAL, is_coin, pair_of
 from quorum.schemas.errors import ArchiveError
 
 _SIDES = tuple(f"{side}_{price}" for side in ("bid", "ask") for price in OHLC)
@@ -28,9 +32,6 @@ _PRICES = ("price", "bid", "ask", *OHLC, *_SIDES, *(f"adjusted_{price}" for pric
 _SIZES = {"bars": ("volume",), "quotes": ("bid_size", "ask_size")}
 """Columns that are 0 where a file lacks them."""
 _VALUES = {*_PRICES, *ACTIONS, "rate", "size", "volume", "bid_size", "ask_size"}
-_BLANK = r"^\s*(-*|\.|null|None|NaN|nan|N/?A|#N/A|n/a)\s*$"
-NOISE = 1e-9
-"""Relative error of prices that were computed, as by an adjustment."""
 
 
 def market_batch(picked: Picked, batch: Batch) -> Batch:
@@ -44,13 +45,16 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     kind, rows = batch.kind, len(picked[ROW])
     batch.report.rows_read = rows + batch.report.rows_dropped
     keys, is_pair = instruments(picked, batch, rows)
+    batch.clues = of_rows(picked, keys, symbol_in(batch.report.source), batch)
     subject = Subject.of(keys, is_pair=is_pair)
     columns = {ROW: picked[ROW], "key": keys.dictionary_decode()} | _values(picked, batch)
     if kind == "bars":
         columns |= bar_times(picked, written, batch, subject)
-        columns |= _bar_prices(columns, batch)
-        is_money = is_pair and any(is_coin(key) or base_of(key) in NATIONAL for key in keys.dictionary.to_pylist())
-        if (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]:
+        columns |= bar_prices(columns, picked, batch)
+        is_money = is_pair and any(is_coin(key) or pair_of(key)[0] in NATIONAL for key in keys.dictionary.to_pylist())
+        if stated := batch.settings.define.get("prices"):
+            batch.report.prices = cast("Adjustment", stated.lower())
+        elif (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]:
             note_adjustment(columns, batch, is_own="close" in picked)
     else:
         columns |= event_times(picked, batch, subject)
@@ -71,15 +75,12 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     return batch
 
 
-def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
-    """Return which cells stand for no value."""
-    if not is_text(column.type):
-        return pc.is_null(column, nan_is_null=True)
-    return pc.match_substring_regex(column, _BLANK).fill_null(fill_value=True)
-
-
 def _may_be_blank(column: pa.ChunkedArray) -> bool:
-    return bool(np.isnan(floats(column)).any())
+    return not (np.abs(floats(column)) > 0).all()
+
+
+def _is_blank_or_zero(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    return pc.or_(is_blank(column), pc.equal(floats(column), 0.0).fill_null(fill_value=False))
 
 
 def _with_prices(picked: Picked, batch: Batch) -> Picked:
@@ -89,7 +90,9 @@ def _with_prices(picked: Picked, batch: Batch) -> Picked:
     prices, is_quotes = [picked[name] for name in _PRICES if name in picked], batch.kind == "quotes"
     if not prices or not (any if is_quotes else all)(map(_may_be_blank, prices)):
         return picked
-    blank = reduce(pc.or_ if is_quotes else pc.and_, map(is_blank, prices))
+    blank = reduce(
+        pc.or_ if is_quotes else pc.and_, map(_is_blank_or_zero if batch.kind == "bars" else is_blank, prices)
+    )
     if not 0 < (pc.sum(blank).as_py() or 0) < len(blank):
         return picked
     batch.report.drop(BLANK, pc.sum(blank).as_py(), f"row {picked[ROW].filter(blank)[0]}")
@@ -128,35 +131,15 @@ def _values(picked: Picked, batch: Batch) -> Picked:
     for name in _SIZES.get(batch.kind, ()):
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))
-        elif np.isnan(columns[name]).any():
-            columns[name] = pc.if_else(is_blank(picked[name]), 0.0, columns[name])
-            batch.note(f"a blank {name} is stored as 0")
-        if not pc.max(columns[name]).as_py() and name != "ask_size":
-            batch.note(
-                f"no {name}, so it is 0, and no order is filled unless venue.max_volume_pct is null, as `quorum new`"
-                f" sets it; --map {name}=COLUMN names the column"
-            )
+        elif not (np.asarray(columns[name]) >= 0).all():  # Interactive Brokers writes -1 for currencies and indices
+            is_unknown = pc.or_kleene(is_blank(picked[name]), pc.equal(columns[name], -1.0))
+            columns[name] = pc.if_else(is_unknown, 0.0, columns[name])
+            batch.note(f"a {name} that is blank or -1 is stored as 0")
     return columns
 
 
 def _are_whole(written: pa.ChunkedArray, read: pa.ChunkedArray) -> bool:
     return bool(integers(written).null_count == read.null_count)
-
-
-def _bar_prices(columns: Picked, batch: Batch) -> Picked:
-    """Return the four prices. Without their own columns, they are the midpoints, one side's, or the adjusted ones."""
-    found = {price: columns.get(price, columns.get(f"adjusted_{price}")) for price in OHLC}
-    if any(column is None for column in found.values()):
-        quoted = [side for side in ("bid", "ask") if all(f"{side}_{price}" in columns for price in OHLC)]
-        found = {p: pc.divide(pc.add(columns[f"{quoted[0]}_{p}"], columns[f"{quoted[-1]}_{p}"]), 2) for p in OHLC}
-        which = "midpoints of bid and ask" if len(quoted) > 1 else f"{quoted[0]}s"
-        batch.note(f"prices are the {which}; the spread is not stored, so add it to the book's costs")
-    for price, bound in (("high", pc.max_element_wise), ("low", pc.min_element_wise)):
-        own = found[price]
-        if not (needed := bound(own, found["open"], found["close"])).equals(own):
-            is_noise = pc.less_equal(pc.abs(pc.subtract(needed, own)), pc.multiply(own, NOISE))
-            found[price] = pc.if_else(is_noise, needed, own)
-    return found
 
 
 def _require_settled(at: pa.ChunkedArray) -> None:

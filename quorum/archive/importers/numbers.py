@@ -16,9 +16,17 @@ from quorum.archive.importers.column_types import floats, is_text
 from quorum.connectors.external_data import printable
 from quorum.schemas.errors import ArchiveError
 
-_ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽]|[\x{a0}\x{202f}]"
+_ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽₺₫฿円元원]|[\x{a0}\x{202f}]"
 _GROUPING = {".": ",", ",": "."}
-_EXPONENTS = {"K": "e3", "M": "e6", "B": "e9"}
+_EXPONENTS = {"K": "e3", "k": "e3", "M": "e6", "B": "e9", "万": "e4", "萬": "e4", "亿": "e8", "億": "e8"}
+_BLANK = r"^\s*(-*|\.|null|NULL|None|NaN|nan|N/?A|#N/A( N/A)?|n/a|ND)\s*$"
+
+
+def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return which cells stand for no value."""
+    if not is_text(column.type):
+        return pc.is_null(column, nan_is_null=True)
+    return pc.match_substring_regex(column, _BLANK).fill_null(fill_value=True)
 
 
 def numbers(columns: Mapping[str, pa.ChunkedArray], batch: Batch) -> dict[str, pa.ChunkedArray]:
@@ -50,7 +58,7 @@ def _fits(column: pa.ChunkedArray, mark: str) -> pa.ChunkedArray:
     """Return which values are numbers with this decimal mark. India groups all but the last three digits in twos."""
     group, point = re.escape(_GROUPING[mark]), re.escape(mark)
     whole = rf"\d+|[1-9]\d{{0,2}}({group}\d{{2,3}})*{group}\d{{3}}"
-    return pc.match_substring_regex(column, rf"^[+-]?({whole})({point}\d*)?([KMB]|[eE][+-]?\d+)?$")
+    return pc.match_substring_regex(column, rf"^[+-]?({whole})({point}\d*)?([{''.join(_EXPONENTS)}]|[eE][+-]?\d+)?$")
 
 
 def _decimal_mark(values: pa.ChunkedArray) -> str:

@@ -6,13 +6,21 @@ from typing import Literal
 
 import msgspec
 
+from quorum.archive.instruments.definition import Facts
 from quorum.connectors.external_data import printable
 
 DUPLICATE = "exact duplicate of an earlier row"
 CONFLICT = "same id as an earlier row but other values; the first is kept"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
 BLANK = "prices are blank, as when nobody traded"
-Unmodeled = Literal["dividends", "splits", "negative prices", "unchecked", "doubtful"]
+NO_TEXT = "the row has no text"
+Adjustment = Literal["", "raw", "unadjusted", "adjusted"]
+Unmodeled = Literal[
+    "dividends", "splits", "negative prices", "unchecked", "doubtful", "only closes", "some closes", "jumps"
+]
+"""Some count even without times: `dividends` says that all others are known, `jumps` that the splits are known, and
+`only closes` that no bar has a range.
+"""
 
 
 class Dropped(msgspec.Struct):
@@ -67,7 +75,7 @@ class Report(msgspec.Struct, kw_only=True):
     rows_kept: int = 0
     interval_ns: int = 0
     """Length of bars; 0 for other kinds."""
-    prices: Literal["", "raw", "unadjusted", "adjusted"] = ""
+    prices: Adjustment = ""
     """If known: `raw` bars are as traded, `unadjusted` list their dividends, `adjusted` include them."""
     actions: dict[str, int] = {}
     """Numbers of corporate actions, by kind."""
@@ -87,6 +95,8 @@ class Report(msgspec.Struct, kw_only=True):
     unmodeled: dict[str, dict[Unmodeled, list[int]]] = {}
     """When the source shows something that the archive cannot hold, by key, in ns. A replay adds it to its caveats."""
     files: int = 0
+    instruments: dict[str, Facts] | msgspec.UnsetType = msgspec.UNSET
+    """The definitions after the import, by key. A stored report lacks them, because the catalog has them."""
 
     def sibling(self, source: str) -> Report:
         """Return an empty report for another source in the same file."""
@@ -106,4 +116,8 @@ class Report(msgspec.Struct, kw_only=True):
     @property
     def losses(self) -> dict[str, Dropped]:
         """Dropped rows by reason, except those that tell nothing: duplicates, blanks and withdrawn trades."""
-        return {reason: each for reason, each in self.dropped.items() if reason not in (DUPLICATE, BLANK, SUSPICIOUS)}
+        return {
+            reason: each
+            for reason, each in self.dropped.items()
+            if reason not in (DUPLICATE, BLANK, NO_TEXT, SUSPICIOUS)
+        }

@@ -34,6 +34,7 @@ PRICED = {
 MISSING_MARKERS = (-1, -9, -99, -99.99, -999, -999.99, -9_999, -99_999, -999_999)
 OPEN_WEEKS = 4
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
+LEAST_REVERSE_SPLIT = 1.75
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
 
@@ -99,7 +100,7 @@ def kept_below_zero(batch: Batch) -> Mask:
                 kept[rows] |= below[rows] & (low < high) & ~np.isin(low, MISSING_MARKERS)
             if len(at := times[rows[below[rows] & ~kept[rows]]]):
                 firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
-                batch.report.unmodeled[key] = {"negative prices": at[firsts].tolist()}
+                batch.report.unmodeled.setdefault(key, {})["negative prices"] = at[firsts].tolist()
     if kept.any():
         batch.report.notes.append("prices below zero were kept; unless this is a future, check the file")
     return kept
@@ -109,9 +110,10 @@ def _follow_splits(table: pa.Table) -> Mask:
     """Return which bars but the first open at a fraction or a multiple of the close before them."""
     gaps = table["open"].to_numpy()[1:] / table["close"].to_numpy()[:-1]
     ratios = np.maximum(gaps, 1 / gaps)
-    found: Mask = (ratios > SMALL_SPLITS[-1]) & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
-    for split in SMALL_SPLITS:
-        found |= np.isclose(ratios, split, rtol=OVERNIGHT_MOVE / 3)
+    is_large = (gaps < 1 / SMALL_SPLITS[-1]) | (gaps > LEAST_REVERSE_SPLIT)
+    found: Mask = is_large & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
+    for split in SMALL_SPLITS:  # reverse splits are larger
+        found |= np.isclose(1 / gaps, split, rtol=OVERNIGHT_MOVE / 3)
     return found
 
 

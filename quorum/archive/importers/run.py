@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 
 import pyarrow as pa
@@ -12,25 +13,30 @@ from msgspec.structs import replace
 
 from quorum.archive.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
 from quorum.archive.importers.binance import is_recording, read_binance
+from quorum.archive.importers.clues import of_file
 from quorum.archive.importers.column_mapping import pick
 from quorum.archive.importers.corporate_actions import actions_of, filled, listed_actions
+from quorum.archive.importers.file_names import ENDINGS, has_funding_candles, has_reference_prices
 from quorum.archive.importers.import_checks import Vetting
 from quorum.archive.importers.lean import is_lean, is_lean_actions, lean_actions, pick_lean
 from quorum.archive.importers.market import market_batch
 from quorum.archive.importers.previous_imports import PreviousImports, Source
-from quorum.archive.importers.raw_tables import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
+from quorum.archive.importers.raw_tables import NO_ROWS, ROW, UNREADABLE, Progress, members, read_table
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.series import series_batch
 from quorum.archive.importers.settings import Settings, check_options
-from quorum.archive.importers.symbols import ENDINGS, of_symbol, one_row_per_key
-from quorum.archive.importers.texts import text_batch
-from quorum.archive.importers.timestamps import with_times
+from quorum.archive.importers.text_columns import has_texts
+from quorum.archive.importers.text_files import read_texts
 from quorum.archive.importers.vendors import vendor_of
-from quorum.archive.layout import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.archive.instruments.catalog import changing_catalog, read_catalog
+from quorum.archive.instruments.definition import assumed, read
+from quorum.archive.instruments.evidence import Evidence
+from quorum.archive.layout import MARKET_KINDS, TOPIC_FOLDERS
 from quorum.connectors.external_data import printable
 from quorum.connectors.files.size_limits import check_unpacked
 from quorum.connectors.files.untrusted_paths import file_sha256, is_inside
+from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import ArchiveError
 
 HELD_BYTES = 256 << 20
@@ -46,6 +52,7 @@ def files_below(folder: Path) -> tuple[list[Path], list[Path]]:
     """
     below = [path for path in sorted(folder.rglob("*")) if path.is_file() and not _is_hidden(path, folder)]
     found = [path for path in below if ENDINGS.search(path.name) and is_inside(folder, path) and not _is_prose(path)]
+    found = [path for path in found if not has_reference_prices(path.name)]
     if not found:
         raise ArchiveError(f"{folder}: contains no CSV, JSON, Parquet, zip or raw file; name the files to import")
     return found, sorted(set(below) - set(found))
@@ -83,24 +90,42 @@ def import_files(
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
     previous = PreviousImports(root)
-    vetting, room = Vetting(settings, previous), HELD_BYTES
+    vetting, evidence, room = Vetting(settings, previous), Evidence(settings.define), HELD_BYTES
     held: dict[Path, list[Source]] = {}
     skews_ms: dict[Path, int] = {}
     for path, batches, skew_ms in _with_skews(paths, root, settings, progress):
         found, skews_ms[path] = _examined(batches, skew_ms), skew_ms
         for batch in batches:
+            _testify(batch, evidence)
             vetting.add(batch)
         room -= sum(table.get_total_buffer_size() for _, table, _ in found)
         if room >= 0 or len(paths) == 1:
             held[path] = found
     vetting.finish()
+    store = FolderStore(root)
+    with nullcontext(read_catalog(store)) if dry or evidence.is_empty else changing_catalog(store) as catalog:
+        definitions = evidence.enter(catalog)  # first, so that an interrupt leaves no prices without a definition
 
     def sources() -> Iterator[Source]:
         for path in paths:
             found = held.pop(path) if path in held else _examined(read_batches(path, root, settings), skews_ms[path])
             yield from found or [(_new_report(path, root, settings), NO_ROWS, NO_ROWS)]
 
-    yield from (report for report, *_ in sources()) if dry else previous.store(sources(), HELD_BYTES)
+    for report in (report for report, *_ in sources()) if dry else previous.store(sources(), HELD_BYTES):
+        yield replace(report, instruments={key: definitions[key].facts for key in report.keys if key in definitions})
+
+
+def _testify(batch: Batch, evidence: Evidence) -> None:
+    """Add what an examined source shows about its instruments."""
+    if batch.kind not in MARKET_KINDS:
+        evidence.add_extra(batch.kind, batch.report.keys)
+        return
+    batch.used.add("define")
+    prices = batch.report.prices
+    shown = (assumed if prices == "adjusted" and not batch.vendor.name else read)("the file", prices=prices)
+    if batch.table.num_rows:
+        clues = {key: each._replace(facts=each.facts | shown) for key, each in batch.clues.items()}
+        evidence.add_prices(batch.kind, batch.table, clues)
 
 
 def _with_skews(
@@ -166,22 +191,28 @@ def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Bat
     if is_recording(data):
         yield from read_binance(data, batch.settings, batch.report)
         return
-    table, report = read_table(data, path, batch.report), batch.report
+    table, report = read_table(data, path, batch.report, batch.settings.encoding), batch.report
     if not table.num_rows and not report.dropped:
         return
     if is_lean_actions(path):
         yield filled(batch, lean_actions(path, batch))
         return
+    if has_texts(table, batch.settings):
+        yield read_texts(table, batch)
+        return
+    if has_reference_prices(path.name) and not batch.settings.instrument:
+        raise ArchiveError(
+            "has mark or index prices, at which nobody trades; leave it out, or name it with --instrument"
+        )
+    if has_funding_candles(path.name) and (rates := {"open", "2"} & set(table.column_names)):
+        table = pa.table({"date": table[0], "rate": table[rates.pop()], ROW: table[ROW]})
     batch.vendor = vendor_of(member, table)
+    batch.told = of_file(path, table, batch)
     picked = pick_lean(path, member, table, batch) if is_lean(path, table) else pick(table, batch)
     if batch.kind == "actions":
         yield filled(batch, listed_actions(picked, batch))
     elif batch.kind == "series":
         yield series_batch(picked, batch)
-    elif batch.kind not in TEXT_KINDS:
+    else:
         report.format += f" from {batch.vendor.name}" if batch.vendor.name else ""
         yield market_batch(picked, batch)
-    elif report.format.endswith(LEGACY_ENCODINGS):
-        raise ArchiveError("is not UTF-8, and the encoding of texts cannot be told; convert it")
-    else:
-        yield text_batch(with_times(of_symbol(one_row_per_key(picked, batch), batch), batch), batch)

@@ -9,11 +9,11 @@ import pyarrow.compute as pc
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import OTHER, Picked
 from quorum.archive.importers.column_types import strings, times
-from quorum.archive.importers.market import is_blank
-from quorum.archive.importers.numbers import numbers
+from quorum.archive.importers.file_names import ENDINGS
+from quorum.archive.importers.numbers import is_blank, numbers
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.settings import check_key
-from quorum.archive.importers.symbols import ENDINGS, instruments, of_symbol
+from quorum.archive.importers.symbols import instruments, of_symbol
 from quorum.archive.importers.timestamps import Subject, are_midnights, event_times, with_times
 from quorum.connectors.external_data import printable
 from quorum.schemas.base import MARKET

@@ -19,6 +19,7 @@ _INTERVAL = re.compile(r"(\d+)(s|m|h|d)")
 _SECONDS_NS = {"s": NS_PER_S, "m": NS_PER_MIN, "h": 60 * NS_PER_MIN, "d": NS_PER_DAY}
 _OPTIONAL = {
     "instrument": ("--instrument", "market data, while --key names the subject of texts"),
+    "define": ("--define", "prices"),
     "key": ("--key", "texts, while --instrument names market data"),
     "source": ("--source", "texts that name no author or publisher"),
     "symbol": ("--symbol", "files with a column of symbols, which --map symbol=COLUMN can name"),
@@ -44,6 +45,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Key of market rows; the default is `{symbol}@file`. `{symbol}` is replaced by the symbol in the file or its name,
     and `{file}` by its name up to the first dot.
     """
+    define: dict[str, str] = {}
+    """Facts about the instruments, by name; see `instruments.definition`."""
     key: str = ""
     """Key of texts; the default is each row's own symbol."""
     source: str = ""
@@ -60,6 +63,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """
     decimal: Literal["", ".", ","] = ""
     """Decimal mark of formatted numbers; the default is what the values show."""
+    encoding: str = ""
+    """Encoding of CSV and JSON; the default is what the file shows."""
     tz: str = ""
     """Time zone of times without one; the default is what the file shows."""
     interval_ns: int = 0

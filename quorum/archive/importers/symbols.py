@@ -11,7 +11,9 @@ import pyarrow.compute as pc
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import strings
+from quorum.archive.importers.file_names import symbol_in
 from quorum.archive.importers.settings import check_instrument
+from quorum.archive.instruments.names import listing
 from quorum.archive.layout import TEXT_KINDS
 from quorum.connectors.external_data import printable
 from quorum.schemas.base import base_of
@@ -20,31 +22,6 @@ from quorum.schemas.errors import ArchiveError
 
 MAX_NAMED = 8
 SYMBOL = "{symbol}"
-_BETWEEN_SYMBOLS = re.compile("[,;|]")
-_NO_SYMBOL = re.compile(
-    r"""\d{1,3}|(19|20)\d\d(\d\d){0,2}|1440|\d+(s|m|mins?|minutes?|h|hours?|d|days?|w|wk|mo)|[mhdw]\d+|mn1?|[dhw]|min
-    |minute|hourly|hour|daily|day|weekly|week|monthly|dat|ascii|mt|nt|historical|history|data|prices?|stock|quotes?
-    |(agg)?trades?|ticks?|bars|candles?(ticks?)?|candlestick|klines?|ohlcv?|last|bid|ask|futures|spot|raw|us
-    |adjusted|intraday|wiki|pt\d+[smhd]
-    |binance|bitfinex|bitstamp|bybit|coinbase|gemini|kraken|okx""",
-    re.IGNORECASE | re.VERBOSE,
-)
-ENDINGS = re.compile(r"(?i)\.(csv|tsv|txt|jsonl?|ndjson|parquet|feather|arrow|dbn|raw|zip)(\.(gz|zst|bz2|xz|zip))?$")
-"""Endings of the files that can be imported."""
-
-
-def symbol_in(file: str) -> str:
-    """Return the symbol in a file's name: its first words that are no date, bar length, vendor or the like."""
-    stem = ENDINGS.sub("", file.rpartition("/")[2])
-    text = re.sub(r"^[A-Z_]+_(?=[^_]+, \w+)", "", stem)  # TradingView puts the exchange first
-    text = re.sub(r"^([A-Z]{6}[a-z]?)(1|5|15|30|60|240|1440|10080|43200)$", r"\1", text)  # MetaTrader adds the minutes
-    words: list[re.Match[str]] = []
-    for word in re.finditer(r"[^\s_,.()-]+", text):
-        if not _NO_SYMBOL.fullmatch(word[0]) or (not words and re.fullmatch("[DHW]|MT|NT|DAY|ASK|SPOT", word[0])):
-            words.append(word)
-        elif words:
-            break
-    return text[words[0].start() : words[-1].end()].upper() if words else stem
 
 
 def of_symbol(picked: Picked, batch: Batch) -> Picked:
@@ -54,7 +31,7 @@ def of_symbol(picked: Picked, batch: Batch) -> Picked:
     if name not in picked or pa.types.is_nested(picked[name].type):
         return {field: column for field, column in picked.items() if field != name}
     batch.used.add("symbol")
-    picked = picked | {name: pc.utf8_trim_whitespace(strings(picked[name]))}
+    picked = picked | {name: pc.utf8_ltrim(pc.utf8_trim_whitespace(strings(picked[name])), "'")}  # Excel's mark
     found = sorted(filter(None, pc.unique(picked[name]).to_pylist()))
     listed = printable(", ".join(found[:MAX_NAMED])) + (" and others" if len(found) > MAX_NAMED else "")
     wanted = [settings.symbol] if settings.symbol in found else settings.symbol.split(",")
@@ -90,7 +67,9 @@ def instruments(picked: Picked, batch: Batch, rows: int) -> tuple[pa.DictionaryA
     if "symbol" not in picked and SYMBOL in pattern:
         batch.note("the symbol is taken from the file's name (--instrument)")
     keys = [check_instrument(pattern.replace(SYMBOL, _written(name, split="/" not in pattern))) for name in names]
-    is_pair = any(map(currency_of, names)) or any(is_coin(key) or base_of(key) in NATIONAL for key in keys)
+    is_pair = any(currency_of(name) and not listing(name)[1] for name in names) or any(
+        is_coin(key) or base_of(key) in NATIONAL for key in keys
+    )
     places = symbols.indices if "symbol" in picked else np.zeros(rows, np.int32)
     return pa.array(keys, pa.string()).dictionary_encode().take(places), is_pair
 
@@ -98,25 +77,6 @@ def instruments(picked: Picked, batch: Batch, rows: int) -> tuple[pa.DictionaryA
 def _written(symbol: str, *, split: bool) -> str:
     """Return a symbol without spaces, and a pair as `BTC/USDT`."""
     quote, symbol = currency_of(symbol), re.sub(r"[\s@]+", "-", symbol)
-    if split and quote and "/" not in symbol and symbol.endswith(quote):
+    if split and quote and not listing(symbol)[1] and "/" not in symbol and symbol.endswith(quote):
         return f"{symbol.removesuffix(quote).rstrip('-_.')}/{quote}"
     return symbol
-
-
-def one_row_per_key(picked: Picked, batch: Batch) -> Picked:
-    """Repeat each text for every symbol that its row lists, as an array or as in `AAPL,MSFT` and `['AAPL', 'MSFT']`."""
-    name = "symbol" if "symbol" in picked else "key"
-    if name not in picked or pa.types.is_nested(getattr(picked[name].type, "value_type", picked[name].type)):
-        return picked
-    listed = [_listed_symbols(value) for value in picked[name].to_pylist()]
-    if shared := sum(len(symbols) > 1 for symbols in listed):
-        batch.note(f"{shared:,} rows list several symbols, and count once for each")
-    rows = pa.array([row for row, symbols in enumerate(listed) for _ in symbols], pa.int64())
-    keys = pa.chunked_array([[each for symbols in listed for each in symbols]], pa.string())
-    return {field: column.take(rows) for field, column in picked.items()} | {name: keys}
-
-
-def _listed_symbols(value: object) -> list[str | None]:
-    """Return the distinct symbols of a cell, or [None] if it has none."""
-    parts = _BETWEEN_SYMBOLS.split("" if value is None else str(value))
-    return list(dict.fromkeys(filter(None, (part.strip(" []'\"") for part in parts)))) or [None]

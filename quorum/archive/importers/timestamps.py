@@ -14,16 +14,19 @@ import pyarrow.compute as pc
 
 from quorum.archive.column_checks import Ints
 from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.clues import shared_calendar
 from quorum.archive.importers.column_mapping import CLOCK, Picked
 from quorum.archive.importers.column_types import ZONED, is_numeric, is_text, mostly, sample, times
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.settings import MissingOptionError
 from quorum.archive.importers.vendors import SERVER
+from quorum.archive.instruments.trading_hours import share_outside, zone_in
 from quorum.archive.layout import TEXT_KINDS
 from quorum.connectors.external_data import printable
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.currencies import is_coin
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.zones import transitions
 
 WEEK_NS, MONTH_NS = 7 * NS_PER_DAY, 30.44 * NS_PER_DAY
 FRIDAY, SATURDAY, SUNDAY = 4, 5, 6
@@ -32,6 +35,10 @@ MOST_DAYS_CLOSED = 4
 ROUND_NS = 30 * NS_PER_MIN
 """Nearly all sessions begin and end at a multiple of this."""
 CHANCE = 0.01
+TELLING_ROWS = 20_000
+"""Number of rows that are enough to show a market's hours."""
+MOST_AT_THE_CLOSE = 0.05
+"""Share of the rows that may lie outside the sessions in the right zone, such as those of closing auctions."""
 _SESSIONS = {
     ("09:30", "16:00", True): "America/New_York",
     ("04:00", "20:00", True): "America/New_York",
@@ -138,9 +145,31 @@ def _zone_shown(local: Ints, batch: Batch, subject: Subject | None) -> tuple[str
         return "UTC", ""
     if zone := _session(local, batch.report.interval_ns)[0]:
         return zone, ", whose trading hours they match"
+    if zone := _zone_of_exchange(local, batch):
+        return zone, ", because only then do they lie in their exchange's sessions"
     if subject.is_coin or np.count_nonzero(_weekdays(local) == SATURDAY) > len(local) / 10:
         return "UTC", ", as is usual for markets that never close"
     raise MissingOptionError("its times have no zone", "tz", "UTC, America/New_York, Europe/Berlin or another")
+
+
+def _zone_of_exchange(local: Ints, batch: Batch) -> str:
+    """Return the exchange's own zone or UTC, if the times fit its sessions in just one of them."""
+    if not (calendar := shared_calendar(batch)):
+        return ""
+    written = pa.chunked_array([_distinct(local)[:TELLING_ROWS]]).cast(pa.timestamp("ns"))
+    outside = {
+        zone: share_outside(calendar, times(written, zone).to_numpy(), batch.report.interval_ns)
+        for zone in (zone_in(calendar), "UTC")
+    }
+    fitting = [zone for zone, share in outside.items() if share <= MOST_AT_THE_CLOSE]
+    return fitting[0] if len(fitting) == 1 else ""
+
+
+def _local(at: Ints, zone: str) -> Ints:
+    """Return what a zone's clocks showed at these times."""
+    starts, offsets = np.array(transitions(zone), np.int64) * NS_PER_S
+    local: Ints = at + offsets[starts.searchsorted(at, "right") - 1]
+    return local
 
 
 def _session(local: Ints, interval_ns: int) -> tuple[str, bool]:
@@ -190,7 +219,7 @@ def bar_times(picked: Picked, written: pa.ChunkedArray, batch: Batch, subject: S
         raise ArchiveError("bars shorter than a day need a time of day; name its column with --map time_of_day=COLUMN")
     else:
         at = _utc(picked["ts"], batch, subject).drop_null().to_numpy()
-        opened[~is_missing], closed[~is_missing] = _around(at, batch, is_close=_end_sessions(known, batch))
+        opened[~is_missing], closed[~is_missing] = _around(at, batch, is_close=_end_sessions(at, batch))
     mask = is_missing if written.null_count else None
     columns = {"number": pa.array(opened, mask=mask), "interval_ns": pa.array(np.full(len(written), interval_ns))}
     return columns | event_times(picked, batch, subject, pa.array(closed, mask=mask))
@@ -244,12 +273,18 @@ def _around(at: Ints, batch: Batch, *, is_close: bool) -> tuple[Ints, Ints]:
 
 
 def _end_sessions(at: Ints, batch: Batch) -> bool:
-    """Return whether times are those of closes: sessions begin one bar after a round time, and end at one."""
+    """Return whether times are those of closes: sessions begin one bar after a round time, and end at one.
+
+    The times are in UTC, so the answer does not depend on the zone in which a file writes them.
+    """
     interval_ns, at = batch.report.interval_ns, _distinct(at)
-    zone, is_close = _session(at, interval_ns)
-    if batch.vendor.dates_close or zone:
-        return batch.vendor.dates_close or is_close
+    if batch.vendor.dates_close:
+        return True
     ends = np.flatnonzero(np.diff(at) > NS_PER_HOUR)
+    for zone in dict.fromkeys((*_SESSIONS.values(), "UTC")):  # a frame's local times arrive as UTC
+        matched, is_close = _session(_local(at[:TELLING_ROWS], zone), interval_ns)
+        if matched and zone in (matched, "UTC"):
+            return is_close
     starts = at[[0, *ends + 1]] - interval_ns if len(ends) else at[:0]
     fitting = np.concatenate([starts, at[ends]]) % ROUND_NS == 0
     is_taken = np.isin(_most_common(starts % NS_PER_DAY), at % NS_PER_DAY)
@@ -264,12 +299,11 @@ def _days(picked: Picked, written: Ints, batch: Batch, subject: Subject) -> tupl
     session that is dated by a moment, such as its local midnight or its open. Other bars keep their exact times, as
     do those for which --tz or --time-is is set.
     """
-    column, interval_ns, weekdays = (
-        picked["ts"],
-        batch.report.interval_ns,
-        np.flatnonzero(np.bincount(_weekdays(written))).tolist(),
-    )
+    column, interval_ns = picked["ts"], batch.report.interval_ns
     is_told = (batch.settings.tz and not _has_zone(column, batch)) or batch.settings.time_is == "close"
+    if not is_told and not subject.is_coin and (written % NS_PER_DAY).any() and _has_zone(column, batch):
+        written = _local_dates(column, written, batch, subject)
+    weekdays = np.flatnonzero(np.bincount(_weekdays(written))).tolist()
     is_dated = _are_dates(column) or not ((written % NS_PER_DAY).any() or is_told)
     has_sessions = not (subject.is_pair or is_told)
     is_of_sessions = has_sessions and np.ptp(written) >= WEEK_NS and SATURDAY not in weekdays
@@ -286,6 +320,38 @@ def _days(picked: Picked, written: Ints, batch: Batch, subject: Subject) -> tupl
     if interval_ns == NS_PER_DAY:
         return dates, dates + NS_PER_DAY
     return _periods(dates, batch, may_begin_friday=subject.is_coin or "adjusted_close" in picked)
+
+
+def _local_dates(column: pa.ChunkedArray, at: Ints, batch: Batch, subject: Subject) -> Ints:
+    """Return the dates that moments stand for, by the file's own offsets or the exchange's clock; else the moments."""
+    local = _as_written(column, at)
+    offsets = local - at
+    if (local % NS_PER_DAY).any():
+        if calendar := shared_calendar(batch):
+            local = _local(at, zone_in(calendar))
+        elif not ((in_london := _local(at, "Europe/London")) % NS_PER_DAY).any():  # half of its midnights are UTC's
+            local = in_london
+        elif subject.is_pair or not offsets.any():
+            return at
+        dates = local - local % NS_PER_DAY
+        is_closed = share_outside(calendar, dates, NS_PER_DAY) if calendar else np.mean(_weekdays(dates) > FRIDAY)
+        return at if is_closed > 1 / 8 else dates  # a day off, a fifth of them would fall on a weekend
+    is_always_open = min(np.mean(_weekdays(local) == day) for day in (SATURDAY, SUNDAY)) > 1 / 10
+    if is_always_open or (subject.is_pair and offsets.min() < 0):  # its day would end after that day in UTC
+        return at
+    shown = tuple((int(at[i] // NS_PER_S), int(offsets[i] // NS_PER_S)) for i in (offsets.argmin(), offsets.argmax()))
+    batch.clues = {key: each._replace(offsets=shown) for key, each in batch.clues.items()}
+    return local
+
+
+def _as_written(column: pa.ChunkedArray, at: Ints) -> Ints:
+    """Return times with a zone as their own clock showed them. `at` has the readable ones in UTC."""
+    if is_text(column.type) and not is_numeric(column):
+        column = pc.utf8_slice_codeunits(pc.utf8_trim_whitespace(column), 0, len("2024-01-31 09:30"))
+    elif pa.types.is_timestamp(column.type):
+        column = pc.local_timestamp(column)
+    local: Ints = times(column, "").drop_null().to_numpy()
+    return local if len(local) == len(at) else at
 
 
 def _periods(dates: Ints, batch: Batch, *, may_begin_friday: bool) -> tuple[Ints, Ints]:

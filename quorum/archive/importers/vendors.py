@@ -31,6 +31,10 @@ class Vendor(NamedTuple):
     """Number of shares in a unit of volume."""
     is_ambiguous: bool = False
     """Whether some sources date bars of this layout by their open, and others by their close."""
+    exchange: str = ""
+    """Where all of its instruments are listed."""
+    volume: str = ""
+    """What its volumes count; see `Instrument.volume`."""
 
 
 UNKNOWN = Vendor()
@@ -39,6 +43,8 @@ _VENDORS = {
     r"\.(Last|Bid|Ask)\.txt\n": Vendor("NinjaTrader", "UTC", dates_close=True),
     r"\n1,2,.*\n\d{8} \d{6},": Vendor("NinjaTrader or HistData", is_ambiguous=True),
     r"\bts_code,trade_date,.*\bvol,.*\n.*\b(?!1[12])\d{6}\.(SH|SZ|BJ),": Vendor("tushare", lot=100),  # not bonds
+    r"(?s)\A(?=.*(?<!\d)[0368]\d{5}(?!\d)).*,成交量,成交额,振幅,": Vendor("akshare", lot=100),  # only A shares
+    r"(?i)\bsymbol, ?series,|\ndate ?,series ?,": Vendor("the NSE", exchange="XNSE"),
     r"\nGmt time,": Vendor("Dukascopy", "UTC", order="dmy"),
     r"\nLocal time,.*\n.* GMT": Vendor("Dukascopy", order="dmy"),
     r"\nDate,Time,Open,High,Low,Close,Up,Down": Vendor("TradeStation", dates_close=True, order="mdy"),
@@ -46,7 +52,9 @@ _VENDORS = {
     r"\A[^\n]*_unadjusted\.csv\n": Vendor(is_raw=True),
     r"Close/Last,": Vendor("Nasdaq", order="mdy"),
     r",rtype,publisher_id,": Vendor("Databento", scale=10**9),
-    r"<TICKVOL>|<FLAGS>|,tick_volume,|,time_msc,|\n1,2,.*\n\d{4}\.\d\d\.\d\d,\d\d:\d\d,": Vendor("MetaTrader", SERVER),
+    r"<TICKVOL>|<FLAGS>|,tick_volume,|,time_msc,|\n1,2,.*\n\d{4}\.\d\d\.\d\d,\d\d:\d\d,": Vendor(
+        "MetaTrader", SERVER, volume="ticks"
+    ),
     r"\n.*\b(UTC|GMT|utc|gmt)(?![\w+-]).*\n|\n.*_(utc|gmt)\b.*\n": Vendor(zone="UTC"),
 }
 """Vendors by a pattern in three lines: the file's name, its columns and its first row."""

@@ -22,13 +22,18 @@ from quorum.archive.importers.batch import TIMES, clock_skew_ms
 from quorum.archive.importers.previous_imports import REPORTS
 from quorum.archive.importers.raw_tables import Progress
 from quorum.archive.importers.report import Gaps, Outliers
-from quorum.archive.importers.row_statistics import PRICED, market_measures, shown_times
+from quorum.archive.importers.row_statistics import PRICED, gaps, market_measures, shown_times
+from quorum.archive.instruments.catalog import read_catalog
+from quorum.archive.instruments.definition import value_of
+from quorum.archive.instruments.trading_hours import bars_between
 from quorum.archive.layout import MARKET_KINDS, by_value
 from quorum.archive.reader.files import Series, SourceFile, read_columns, read_series
 from quorum.archive.reader.locate import LAKE, archive_files
 from quorum.archive.yearly_files import SHARED
 from quorum.connectors.external_data import printable, try_decode, utc
+from quorum.connectors.files import calendars
 from quorum.connectors.store.protocol import Store
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import ArchiveError
 
 Part = tuple[Series, pa.Table]
@@ -119,7 +124,7 @@ class Found:
 def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
     """Check all files of an archive or a lake. Raises ArchiveError if it is neither, and StoreError on a failure."""
     found = Found()
-    names = source_names(store)
+    names, definitions = source_names(store), read_catalog(store).definitions
     by_key: dict[tuple[str, str], list[SourceFile]] = defaultdict(list)
     shares: dict[str, int] = {}
     for file in archive_files(store):
@@ -130,15 +135,17 @@ def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
             by_key[file.kind, key].append(file)
     shared: dict[str, dict[str, list[Part]]] = {}
     for (kind, key), files in sorted(by_key.items()):
+        calendar = value_of(definitions[key].facts, "calendar") if key in definitions else ""
         for series, tables in _read(key, files, shared).items():
             sources = [(names.get((kind, digest), digest), table) for digest, table in tables.items()]
-            gaps = _gaps_together(kind, list(tables.values())) if kind in MARKET_KINDS and len(tables) > 1 else None
+            are_several = kind in MARKET_KINDS and len(tables) > 1
+            together = _gaps_together(kind, list(tables.values()), calendar) if are_several else None
             about: dict[str, Any] = {"key": printable(key), "kind": kind, "interval_ns": series.interval_ns}
-            if gaps:
-                found.together.append(Together(**about, sources=len(tables), gaps=gaps))
+            if together:
+                found.together.append(Together(**about, sources=len(tables), gaps=together))
             for source, table in sources:
-                found.series.append(_measured(about, source, table))
-                found.series[-1].gaps = None if gaps else found.series[-1].gaps
+                found.series.append(_measured(about, source, table, calendar))
+                found.series[-1].gaps = None if together else found.series[-1].gaps
             found.overlaps += filter(None, (_overlap(series, *pair) for pair in _pairs(kind, sources)))
         progress(sum(shares[file.name] for file in files))
     return found
@@ -197,7 +204,7 @@ def _read(
     }
 
 
-def _measured(about: Mapping[str, Any], source: str, table: pa.Table) -> SeriesFound:
+def _measured(about: Mapping[str, Any], source: str, table: pa.Table, calendar: str) -> SeriesFound:
     occurred, at = (table[name].to_numpy() for name in TIMES)
     shown = shown_times(about["kind"], table)
     found = SeriesFound(**about, source=source, rows=len(at), first=utc(shown[0]), last=utc(shown[-1]))
@@ -208,14 +215,25 @@ def _measured(about: Mapping[str, Any], source: str, table: pa.Table) -> SeriesF
     except ArchiveError as error:
         found.clock_note = str(error).partition(";")[0]
     if found.kind in MARKET_KINDS:
-        found.gaps, found.outliers = market_measures(found.kind, table)
+        found.gaps, found.outliers = _measures(found.kind, table, calendar)
     return found
 
 
-def _gaps_together(kind: str, tables: list[pa.Table]) -> Gaps | None:
+def _measures(kind: str, table: pa.Table, calendar: str) -> tuple[Gaps | None, Outliers | None]:
+    """Return the gaps and outliers of sorted rows. No bar is missing while the instrument's calendar has no session."""
+    holes, outliers = market_measures(kind, table)
+    interval_ns = table["interval_ns"][0].as_py() if kind == "bars" else 0
+    if holes and calendar in calendars.names() and 0 < interval_ns <= NS_PER_DAY:
+        opened, firsts = np.unique(table["number"].to_numpy(), return_index=True)
+        places = np.append(0, 1 + bars_between(calendar, opened, interval_ns)).cumsum()
+        holes = gaps([(places, shown_times(kind, table)[firsts])], holes.unit)
+    return holes, outliers
+
+
+def _gaps_together(kind: str, tables: list[pa.Table], calendar: str) -> Gaps | None:
     combined = pa.concat_tables(tables)
     _, first = np.unique(combined["number"].to_numpy(), return_index=True)
-    return market_measures(kind, combined.take(first))[0]
+    return _measures(kind, combined.take(first), calendar)[0]
 
 
 def _id(kind: str) -> str:

@@ -23,6 +23,7 @@ from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.frame import Columns, Frame, Published
 from quorum.archive.importers.previous_imports import UNMODELED, unmodeled_reports
 from quorum.archive.importers.report import Report
+from quorum.archive.instruments import catalog
 from quorum.archive.layout import MARKET_KINDS, TEXT_KINDS
 from quorum.archive.reader.coarse_bars import CoarseBarFilter
 from quorum.archive.reader.corporate_actions import Actions
@@ -40,7 +41,7 @@ from quorum.archive.reader.series import SERIES, may_read_series, read_series
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.runtime import jit
-from quorum.schemas.base import MARKET, Event
+from quorum.schemas.base import MARKET, Event, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
@@ -232,6 +233,22 @@ class Archive:
                 known = found.setdefault(key, {})
                 for kind, times in report.unmodeled[key].items():
                     known[kind] = sorted({*known.get(kind, ()), *(at for at in times if at in span)})
+        return found
+
+    def unused(self) -> dict[str, list[str]]:
+        """Return the traded instruments with imported data that the book does not read, by the kind of that data."""
+        root, book = self._root, self._book
+        if root.single_file or catalog.FOLDER not in root.folders:
+            return {}
+        extras, found = catalog.read_catalog(root.opened[0]).extras, dict[str, list[str]]()
+        has_series = may_read_series(book)
+        for each in (each for each in book.instruments if each.traded):
+            is_read = {"funding": each.kind == "perpetual", "actions": each.kind == "spot", "series": has_series}
+            for key in (each.id, base_of(each.id)):
+                has_readers = bool(book.analysts.models) and key in (book.text.keys or (key,))
+                for kind in sorted(extras.get(key, ())):
+                    if not is_read.get(kind, has_readers):
+                        found.setdefault(kind, []).append(each.id)
         return found
 
     def inputs(self) -> list[Input]:

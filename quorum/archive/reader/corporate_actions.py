@@ -254,7 +254,14 @@ class Actions:
     @property
     def noted(self) -> dict[str, dict[str, list[int]]]:
         """By instrument, the times of actions that need a caveat, by its name in `reports.measures.unmodeled`."""
-        _ = self.events
+        payers: dict[str, set[str]] = {}
+        for event in self.events:
+            if event.action == "dividend":
+                payers.setdefault(_source_of(event), set()).add(event.key)
+        listed, keys = max(payers.values(), key=len, default=set()), [each.id for each in self._book.instruments]
+        if 2 * len(listed) > len(keys):  # a list with the dividends of most of a book shows that the rest pay none
+            for key in sorted(set(keys) - listed):
+                self._noted.setdefault(key, {}).setdefault("dividends", [])
         return self._noted
 
     def _note(self, key: str, what: str, event: ActionTaken) -> None:

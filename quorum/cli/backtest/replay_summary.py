@@ -78,8 +78,8 @@ def _print_summary(summary: Summary | Unlogged) -> None:
         say(f"funding paid: {paid}; liquidations: {totals.liquidations:,}")
     if summary.interrupted:
         emphasize("Partial: the run was interrupted.")
-    if summary.decided_by:
-        say(summary.decided_by)
+    for sentence in filter(None, (summary.decided_by, *summary.notes)):
+        say(sentence)
     covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
     now, earlier = sum(each.cost_usd for each in covered), sum(each.recorded_cost_usd for each in covered)
     if now or earlier:

@@ -41,7 +41,7 @@ def new(
 ) -> None:
     """Write a short starter book, and book.schema.json for your editor.
 
-    Price and quantity steps, bar length, calendars, time limits and voters are fitted to the archive. Without texts in
+    The archive defines the instruments; bar length, currency, time limits and voters are fitted to it. Without texts in
     it, or without an archive, only the price-based voter is asked. No voter needs a network. Spot is not shorted.
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
@@ -61,6 +61,7 @@ def new(
     from quorum.connectors.files.strict_yaml import parse_yaml
     from quorum.storage.book.files import build_book
     from quorum.storage.book.fitting import fitted_to
+    from quorum.storage.book.overrides import assignments
     from quorum.storage.book.starter import book_yaml, shortened, write_book
 
     ctx.with_resource(claiming(_own_folders(book)))
@@ -78,7 +79,7 @@ def new(
         _write_changed(book, copied(settings_like(like, book.parent), name), overrides or [], force=force)
         return
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
-    fitted = fitted_to(archive, instrument or [])
+    fitted = fitted_to(archive, instrument or [], str(assignments(overrides or []).get("currency", "")))
     write = partial(book_yaml, name, fitted, mode, _seen_from(book, archive), file=book.name, rule=rule, full=full)
     built = build_book(parse_yaml(write()), book, is_sample=True) if rule else None
     text = write(has_portfolio=bool(built and built.has_portfolio))
@@ -88,7 +89,7 @@ def new(
     files = {book: text} if full else shortened(book, text)
     write_book(files, force=force)
     say(*(f"{path}" for path in files))
-    if built and not built.has_portfolio and not all(each.shortable for each in built.instruments):
+    if built and not built.has_portfolio and not all(each.shortable for each in built.instruments if each.traded):
         tell(_NO_SHORTS.format(file=list(files)[-1]))
 
 

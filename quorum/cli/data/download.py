@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.data.check import describe_gaps
+from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.printing import interruptible, print_table, tell
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.time_span import parse_time
@@ -18,6 +19,7 @@ from quorum.storage.time_span import parse_time
 if TYPE_CHECKING:
     from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.backfill.run import Outcome, Progress
+    from quorum.archive.instruments.evidence import Evidence
     from quorum.connectors.store.protocol import Store
 
 SETTLED_MIN = 1
@@ -36,6 +38,7 @@ def download(
     into: Annotated[str, typer.Option(help="Archive: folder or s3://BUCKET/PREFIX.")] = "archive",
     timeframe: Annotated[str, typer.Option(help="Bar length: 1m, 15m, 1h, 1d. Default: 1m; for stocks 1d.")] = "",
     instrument: Annotated[str, typer.Option(help="Name in the archive. Default: SYMBOL@EXCHANGE.")] = "",
+    define: Define = None,
 ) -> None:
     """Download a market's history from its exchange into an archive.
 
@@ -68,6 +71,7 @@ def download(
     """
     from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.importers.settings import check_instrument, parse_interval
+    from quorum.archive.instruments.evidence import Evidence
     from quorum.schemas.base import NS_PER_MIN
 
     now_ns = time.time_ns()
@@ -76,7 +80,9 @@ def download(
     if exchange in ("yahoo", "alpaca"):
         if what != "ohlcv" or timeframe not in ("", "1d") or "://" in into:
             raise ArchiveError(f"--exchange {exchange}: only daily ohlcv can be downloaded, and only into a folder")
-        _download_stock(exchange, symbol, (since_ns or 0, min(until_ns or now_ns, now_ns)), Path(into), instrument)
+        _download_stock(
+            exchange, symbol, (since_ns or 0, min(until_ns or now_ns, now_ns)), Path(into), instrument, define
+        )
         return
     timeframe = timeframe or "1m"
     request = BackfillRequest(
@@ -91,10 +97,10 @@ def download(
     )
     if request.since_ns >= request.until_ns:
         raise ArchiveError(f"--since {since}: must be before the end ({until or 'a minute ago'})")
-    _download_market(request, into)
+    _download_market(request, into, Evidence(stated_values(define)))
 
 
-def _download_market(request: BackfillRequest, into: str) -> None:
+def _download_market(request: BackfillRequest, into: str, evidence: Evidence) -> None:
     import asyncio
 
     from quorum.connectors.store.opening import open_store
@@ -103,27 +109,32 @@ def _download_market(request: BackfillRequest, into: str) -> None:
     store = open_store(into)
     left = f"finished periods are in {into}; repeat the command to resume"
     with interruptible(left), fetch_progress(request.instrument, request.until_ns - request.since_ns) as progress:
-        outcome = asyncio.run(_fetch(request, store, progress))
+        outcome = asyncio.run(_fetch(request, store, evidence, progress))
     print_table((), _rows(outcome, request, into), f"{request.instrument}: {request.kind}")
+    print_definitions({key: each.facts for key, each in outcome.definitions.items()})
 
 
-def _download_stock(source: str, symbol: str, span_ns: tuple[int, int], into: Path, instrument: str) -> None:
+def _download_stock(
+    source: str, symbol: str, span_ns: tuple[int, int], into: Path, instrument: str, define: list[str] | None
+) -> None:
     from quorum.archive.backfill.stocks import fetch_stock, write_stock
     from quorum.cli.data.importing import import_
 
     stock = fetch_stock(source, symbol.upper(), *(datetime.fromtimestamp(at / 1e9, UTC) for at in span_ns))
     name = instrument or f"{symbol.upper()}/{stock.currency}@{source}"
-    import_(write_stock(stock, into, name), into, name, interval="1d", max_lost_pct=100)  # the report counts them
+    import_(
+        write_stock(stock, into, name), into, name, define, interval="1d", max_lost_pct=100
+    )  # the report counts them
     for day, action, _ in (row for row in stock.actions if row[2] is None):
         tell(f"warning: the {action} of {day} is left out; import what holders got as a corporate action")
 
 
-async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> Outcome:
+async def _fetch(request: BackfillRequest, store: Store, evidence: Evidence, progress: Progress) -> Outcome:
     from quorum.archive.backfill.exchange_history import Venue, connect
     from quorum.archive.backfill.run import backfill
 
     async with Venue(connect(request.exchange), request.symbol) as venue:
-        return await backfill(venue, store, request, progress)
+        return await backfill(venue, store, request, progress, evidence)
 
 
 def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:

@@ -15,6 +15,7 @@ import msgspec
 import typer
 
 from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
+from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.display import formats
@@ -40,6 +41,7 @@ Files and folders, as brokers and data vendors export them:
 With names of your own, and with what a file does not tell:
   quorum import prices --instrument "{symbol}/USD@us" --into stocks
   quorum import EURUSD_H1.csv --instrument EUR/USD@oanda --tz America/New_York+7
+  quorum import toyota.csv --define exchange=XTKS --define lot_size=100
 
 \b
 Texts; use --check to see the report without writing anything:
@@ -69,6 +71,7 @@ def import_(
     paths: Paths,
     into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")] = Path("archive"),
     instrument: InstrumentId = "",
+    define: Define = None,
     maps: Maps = None,
     interval: Annotated[str, typer.Option(help="Bar length: 15s, 1m, 4h, 1d.")] = "",
     time_is: Annotated[
@@ -76,12 +79,13 @@ def import_(
     ] = "auto",
     time_format: Annotated[str, typer.Option(help="Format of unusual or ambiguous times: '%m/%d/%Y %H:%M'.")] = "",
     tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York, UTC+2.")] = "",
-    key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: each row's symbol.")] = "",
+    key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: their symbols, or the market.")] = "",
     source: Annotated[str, typer.Option(help="Author or publisher of texts without one.")] = "",
     known_at: Annotated[str, typer.Option(help="When documents became known: 2025-01-31T16:30-05:00.")] = "",
     embeddings: Annotated[Literal["minilm", "titan"] | None, typer.Option(help="Model for documents.")] = None,
     symbol: Annotated[str, typer.Option(help="Symbols to take from a file with several: FB,META.")] = "",
     decimal: Annotated[Literal[".", ","] | None, typer.Option(help="Decimal mark, if 1,234 could be either.")] = None,
+    encoding: Annotated[str, typer.Option(help="Encoding of the file, if it is not recognized: gbk, cp1251.")] = "",
     clock_skew: ClockSkew = "auto",
     delay_ms: Annotated[
         int, typer.Option(help="Delay from event to receipt, if the source doesn't record it.", min=0)
@@ -96,7 +100,8 @@ def import_(
 ) -> None:
     """Import market data or texts, and report faults in them.
 
-    The format is recognized, and what a file does not tell is asked.
+    The format is recognized, and what a file does not tell is asked. Each instrument's definition is printed, and
+    stored for the books that trade it; --define corrects it.
     The report counts dropped rows, duplicates, gaps, outliers and clock skew; it is printed, and saved as JSON in the
     archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
     come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
@@ -108,6 +113,7 @@ def import_(
     settings = Settings(
         kind=cast("Kind", str(paths[0])) if has_kind else "auto",
         instrument=instrument,
+        define=stated_values(define),
         key=key,
         source=source,
         symbol=symbol,
@@ -115,6 +121,7 @@ def import_(
         time_format=time_format,
         time_is=time_is,
         decimal=decimal or "",
+        encoding=encoding,
         tz=tz,
         interval_ns=parse_interval(interval) if interval else 0,
         clock_skew_ms=_skew(clock_skew),
@@ -171,11 +178,18 @@ def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_
                 say(_fate(report, into, dry=dry))
             if report.rows_read and not report.rows_kept and not report.rows_outside:
                 raise ArchiveError(f"{report.source}: contains no valid rows; nothing was written")
-    tell(*(f"warning: {each}" for each in (*_warnings(reports), *_mixed_lengths(reports, into))))
+    tell(
+        *(
+            f"warning: {each}"
+            for each in (*_warnings(reports), *_mixed_lengths(reports, into), *_unpriced(reports, into))
+        )
+    )
     if len(files) > MAX_TABLES and not as_json:
         for note, count in Counter(note for report in reports for note in report.notes).most_common(2 * MAX_NAMED):
             say(f"note on {count:,} of the files: {note}")
         say(_sum(reports, into, dry=dry))
+    if not as_json:
+        print_definitions({key: facts for report in reports for key, facts in (report.instruments or {}).items()})
 
 
 def _files(paths: list[Path]) -> list[Path]:
@@ -223,6 +237,20 @@ def _mixed_lengths(reports: list[Report], into: Path) -> Iterator[str]:
     keys = {key for report in reports if report.kind == "bars" and report.files for key in report.keys}
     if keys:
         yield from mixed_lengths(each for each in PreviousImports(into).bar_lengths() if each[0] in keys)
+
+
+def _unpriced(reports: list[Report], into: Path) -> Iterator[str]:
+    """Yield a warning if funding rates or corporate actions are stored under other names than all prices."""
+    from quorum.storage.book.definitions import definitions_in
+
+    for report in reports:
+        if report.kind in ("funding", "actions") and report.files:
+            priced = definitions_in(str(into))
+            if priced and priced.keys().isdisjoint(report.keys):
+                yield (
+                    f"{report.source} is about {_shortened(report.keys)}, but the prices so far are of"
+                    f" {_shortened(list(priced))}; if it belongs to those, import it with their name as --instrument"
+                )
 
 
 def _shortened(names: list[str]) -> str:
@@ -297,7 +325,8 @@ def _rows(report: Report) -> Iterator[tuple[str, str]]:
     if report.out_of_order:
         yield "out of order", f"{report.out_of_order:,} rows were not in time order and have been sorted"
     if report.gaps:
-        yield "gaps", describe_gaps(report.gaps)
+        closed = " (including any holidays and closed hours)" if report.interval_ns and report.gaps.holes else ""
+        yield "gaps", describe_gaps(report.gaps) + closed
     yield "longest pause", f"{report.longest_pause_s:,.3f} s, after {report.longest_pause_at}"
     if outliers := report.outliers:
         moves = f"{outliers.rows:,} moves beyond 10 robust sigmas ({outliers.sigma_pct:g} % each), kept"

@@ -9,7 +9,7 @@ import msgspec
 
 from quorum.agents.common.frame import Floats
 from quorum.display.formats import iso, parse_iso
-from quorum.reports.measures import caveats
+from quorum.reports.measures import assumptions, caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
@@ -63,6 +63,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """Who made the decisions, in one sentence; empty if the book asks no models."""
     caveats: tuple[str, ...] = ()
     """What to know before quoting a figure: why trading stopped or never began, what the account owes."""
+    notes: tuple[str, ...] = ()
+    """What was only assumed about the instruments, and which of their imported data was not used."""
     stopped: Stop | None = None
     """Null if the book could trade to the end, or never traded."""
     overnight: dict[str, float] | msgspec.UnsetType = msgspec.UNSET
@@ -209,12 +211,14 @@ def _ended(
             *first_caveats,
             *caveats.of_trading(book, watch, orders, questions, span),
             *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
+            *assumptions.caveats(book, facts.get("unused", {})),
             *caveats.of_failures(book, questions, models, facts),
             *caveats.cold_start(book, start, facts),
             *caveats.of_lake(facts),
             *caveats.of_series(facts.get("ended_series", {})),
             *caveats.of_exchange(facts),
         ),
+        "notes": tuple(assumptions.notes(book, facts.get("unused", {}))),
         "stopped": watch.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,
         "corporate_actions": watch.corporate_actions(),

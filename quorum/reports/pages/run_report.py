@@ -287,7 +287,7 @@ def _headline(results: Results) -> str:
 def _notes(results: Results) -> list[str]:
     """Return what a careful reader should know before quoting a figure."""
     summary = results.summary
-    notes = [*summary.caveats, *filter(None, [summary.decided_by]), *_certainty(results)]
+    notes = [*summary.caveats, *summary.notes, *filter(None, [summary.decided_by]), *_certainty(results)]
     if summary.open_trades:
         still = "One round trip is" if summary.open_trades == 1 else f"{summary.open_trades} round trips are"
         notes.append(f"{still} still open: counted in equity at the last price, but not in the measures of trades.")

@@ -9,7 +9,7 @@ from pathlib import Path
 import yaml
 
 from quorum.schemas.book.parse import DAY_MIN, with_values
-from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.starter import book_yaml
 
 INSTRUMENT = "BTC/USD@synthetic"
@@ -20,7 +20,7 @@ def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
     """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
     fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
     fitted = Fitted(
-        (Traded(INSTRUMENT, tick_size=Decimal("0.01")),),
+        ({"id": INSTRUMENT, "lot_size": Decimal("0.0001"), "tick_size": Decimal("0.01"), "shortable": False},),
         bar_s=60 * bar_min,
         periods=(fast, 4 * fast),
         flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash

@@ -25,6 +25,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
+from quorum.storage.book.definitions import with_definitions
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.prompt_file import prompt_of
 from quorum.storage.book.read_errors import reading
@@ -83,7 +84,8 @@ def parse_settings(settings: dict[str, Any], path: Path, read: ReadCode = read_c
     """Build a book like `build_book`, without running any of its Python files."""
     data = _load_files(deepcopy(settings), path, read)
     try:
-        return without_places(parse_book(with_calendars(with_universe(data, path.parent))), data)
+        listed = with_definitions(with_universe(data, path.parent), path.parent)
+        return without_places(parse_book(with_calendars(listed)), data)
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
 
@@ -96,7 +98,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
     data = written_settings(path)
     if not _is_stored(path):
         data = with_instruments(overridden(data, path), path)
-    return with_archive(with_values(data, assignments(overrides)) if overrides else data, archive)
+    return with_archive(with_values(data, assignments(overrides)) if overrides else data, path.parent, archive)
 
 
 def written_settings(path: Path) -> dict[str, Any]:

@@ -1,59 +1,52 @@
-"""Derives a new book's settings from its archive: bar length, lot sizes, currency, voters."""
+"""Chooses a new book's own settings for an archive: its instruments, bar length, currency, cash and texts."""
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Sequence
-from decimal import Decimal
+from collections import Counter
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
+import msgspec
+
+from quorum.archive.instruments.definition import Definition, value_of
+from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of, by_text_key
-from quorum.schemas.currencies import currency_of
+from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, base_of, by_text_key
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.currencies import conversion, currency_of, money_of, pair_of
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.fields import MAX_INSTRUMENTS
+from quorum.storage.book.definitions import definitions_in
 
 if TYPE_CHECKING:
-    from quorum.archive.inspection.inventory import Inventory, Market
+    from quorum.archive.instruments.sample import Sample
 
 MAX_NAMED = 8
 """Maximum number of instruments listed in an error message."""
 HOUR_S, DAY_S = 3_600, 86_400
-FLASH_SIGMAS = 25
-"""Flash-move limit in standard deviations of a bar: 25 % for daily bars of a large stock.
-
-One-minute bars exceed it every other day; see `_flash_move_pct`."""
-MAX_LOT_VALUE = Decimal(1000)
-"""Highest plausible value of a lot: a twentieth of a new book's largest order.
-
-If one step of the volumes costs more, the volumes don't reveal the lot size."""
-MAX_GUESSED_LOT_VALUE = Decimal(10)
-"""Maximum value of a lot if the data reveals no lot size: the smallest order."""
-
-
-class Traded(NamedTuple):
-    """An instrument of a new book."""
-
-    id: str
-    lot_size: Decimal = Decimal("0.0001")
-    tick_size: Decimal | None = None
-    """Never derived from prices: a guess would move the fills."""
-    shortable: bool = False
-    """Whether to short it even if it is spot."""
-    calendar: str = ""
+CASH = 100_000
+UNITS_PER_DOLLAR = {"JPY": 100, "INR": 100, "HUF": 100, "KRW": 1_000, "CLP": 1_000, "IDR": 10_000, "VND": 10_000}
+"""Orders of magnitude, for the currencies in which `CASH` would buy only a few shares."""
+FUTURES_CASH = 10_000_000
+"""A contract is worth up to half a million dollars, and a new book's order is a fifth of its cash."""
+FUTURES_LEVERAGE = 10
+"""About what the exchanges' initial margins allow."""
+_DEFAULTS = msgspec.structs.asdict(Instrument(id="")) | {"price_limits_pct": []}
 
 
 class Fitted(NamedTuple):
     """Settings of a new book that depend on its data; the defaults suit one-minute bars with texts."""
 
-    instruments: tuple[Traded, ...]
+    instruments: tuple[dict[str, Any], ...]
+    """The entries of the book's `instruments`."""
     bar_s: int = 60
+    currency: str = "USD"
+    cash: int = CASH
     periods_per_year: int = 365
     flash_move_pct: float = 2.0
-    has_volume: bool = True
-    """Without volume, fills cannot be limited to a share of it."""
     has_texts: bool = True
     text_keys: tuple[str, ...] | None = None
     """Keys of the texts to follow; None follows the instruments' own symbols."""
@@ -61,6 +54,8 @@ class Fitted(NamedTuple):
     """Replaces the `averages` that suit the bar length."""
     crash_move_pct: float | None = None
     """Replaces the recommended `text.crash_move_pct`."""
+    definitions: Mapping[str, Definition] = {}
+    """The archive's definitions, which complete the entries."""
 
     @property
     def averages(self) -> tuple[int, int]:
@@ -70,42 +65,67 @@ class Fitted(NamedTuple):
     @property
     def keys(self) -> tuple[str, ...]:
         """Keys of the texts to use; empty uses all."""
-        symbols = tuple(dict.fromkeys(base_of(each.id) for each in self.instruments))
+        symbols = tuple(dict.fromkeys(base_of(each["id"]) for each in self.instruments if each.get("traded", True)))
         return symbols if self.text_keys is None else self.text_keys
 
-    @property
-    def currency(self) -> str:
-        """The quote currency that all instrument names share, or USD if there is none."""
-        quoted = {currency_of(each.id) for each in self.instruments} - {""}
-        return quoted.pop() if len(quoted) == 1 else "USD"
 
-
-def fitted_to(archive: str, instruments: Sequence[str]) -> Fitted:
-    """Fit a book to an archive's instruments: those given, or all.
+def fitted_to(archive: str, instruments: Sequence[str], currency: str = "") -> Fitted:
+    """Fit a book to an archive's instruments: those given, or all. Without a `currency`, they decide it.
 
     Raises BookError or ArchiveError if the archive lacks one, or if one book cannot trade them together.
     """
+    from quorum.archive.inspection.inventory import Inventory, take_inventory
+    from quorum.archive.instruments.resolve import resolve
+
+    _check_request(archive, instruments)
+    markets, text_keys = take_inventory(open_store(archive)) if archive else Inventory({}, ())
+    chosen, stored = _chosen(markets, instruments, archive) if archive else list(instruments), definitions_in(archive)
+    known = {key: stored.get(key) or resolve(key, {}, markets.get(key)) for key in (*chosen, *markets)}
+    # Beside stocks or futures, a currency pair is there to convert them, unless it was asked for.
+    assets = [key for key in chosen if instruments or value_of(known[key].facts, "kind") != "forex"] or chosen
+    currency = currency or _home_currency([known[key] for key in assets])
+    rates = [key for key in _rates(chosen, known, currency, archive) if key not in assets]
+    traded = [key for key in chosen if key not in rates]
+    bar_s = round(_bar_ns({key: markets[key] for key in traded if archive}, archive) / NS_PER_S)
+    named = by_text_key(traded)
+    return Fitted(
+        instruments=tuple(
+            _entry(key, known[key], is_stored=key in stored, is_traded=key not in rates) for key in (*traded, *rates)
+        ),
+        bar_s=bar_s,
+        currency=currency,
+        cash=max(_cash(known[key], currency) for key in traded),
+        periods_per_year=365 if any(_never_closes(known[key]) for key in traded) else 252,
+        flash_move_pct=flash_move_pct(bar_s),
+        has_texts=bool(text_keys),
+        text_keys=_followed(text_keys, set(named)) if text_keys else None,
+        definitions=stored,
+    )
+
+
+def flash_move_pct(bar_s: int) -> float:
+    """Return a bar's move, in %, that is rare even for a coin: 5 in a minute, 14 in an hour, 31 in a day.
+
+    It is not measured in the data, because later bars would then decide which earlier entries are blocked.
+    """
+    return float(round(5 * (bar_s / 60) ** 0.25))
+
+
+def _check_request(archive: str, instruments: Sequence[str]) -> None:
     for instrument in instruments:
         if not re.fullmatch(r"[^\s@]+@[^\s@]+", instrument):
             raise BookError(f"--instrument {instrument!r} must have the form SYMBOL@venue, such as BTC/USDT@binance")
-    if not archive:
-        if not instruments:
-            raise BookError("a book without an archive needs --instrument SYMBOL@venue, such as BTC/USDT@binance")
-        return Fitted(tuple(map(Traded, instruments)), has_texts=False)
-    if not archive.startswith(S3_PREFIX) and not Path(archive).is_dir():
+    if not archive and not instruments:
+        raise BookError("a book without an archive needs --instrument SYMBOL@venue, such as BTC/USDT@binance")
+    if archive and not archive.startswith(S3_PREFIX) and not Path(archive).is_dir():
         raise ArchiveError(
             f"{archive}: no such archive; create it with `quorum import`, choose another with --archive, or use"
             " --archive '' for a book without one"
         )
-    from quorum.archive.inspection.inventory import take_inventory
-    from quorum.connectors.store.opening import open_store
-
-    return fit(take_inventory(open_store(archive)), instruments, archive)
 
 
-def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
-    """Fit a book to an archive's inventory. Raises BookError if it has no such instruments, or too many."""
-    held = inventory.markets
+def _chosen(held: Mapping[str, Sample], requested: Sequence[str], where: str) -> list[str]:
+    """Return the requested instruments, or all. Raises BookError if the archive lacks one, or has too many."""
     if not held:
         raise BookError(f"{where}: contains no market data; import some with `quorum import bars`")
     for key in requested:
@@ -113,49 +133,79 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
             more = f" and {len(held) - MAX_NAMED:,} more" if len(held) > MAX_NAMED else ""
             available = ", ".join(list(held)[:MAX_NAMED])
             raise BookError(f"--instrument {key}: {where} has no data for it; it contains {available}{more}")
-    markets = [held[key] for key in requested or held]
-    if len(markets) > MAX_INSTRUMENTS:
+    if len(chosen := list(requested or held)) > MAX_INSTRUMENTS:
         raise BookError(
-            f"{where}: contains {len(markets):,} instruments, but a book trades at most {MAX_INSTRUMENTS:,}; choose"
+            f"{where}: contains {len(chosen):,} instruments, but a book trades at most {MAX_INSTRUMENTS:,}; choose"
             " with --instrument"
         )
-    from quorum.storage.book.exchange_detection import exchange_of
-
-    has_texts = bool(inventory.text_keys)
-    return Fitted(
-        instruments=tuple(Traded(market.key, _lot_of(market), calendar=exchange_of(market)) for market in markets),
-        bar_s=round(_bar_ns(markets, where) / NS_PER_S),
-        periods_per_year=365 if any(market.is_always_open for market in markets) else 252,
-        flash_move_pct=float(f"{max(map(_flash_move_pct, markets)):.2g}") or 2.0,
-        has_volume=all(market.has_volume for market in markets),
-        has_texts=has_texts,
-        text_keys=_text_keys_of(inventory.text_keys, markets) if has_texts else None,
-    )
+    return chosen
 
 
-def _bar_ns(markets: Sequence[Market], where: str) -> int:
+def _home_currency(definitions: Sequence[Definition]) -> str:
+    """Return the most common currency, but dollars for a mix that includes them. An unknown one counts as dollars."""
+    counts = Counter(each.currency or "USD" for each in definitions)
+    return "USD" if len(counts) > 1 and "USD" in map(money_of, counts) else counts.most_common(1)[0][0]
+
+
+def _rates(chosen: Sequence[str], known: Mapping[str, Definition], home: str, where: str) -> list[str]:
+    """Return the pairs that convert the instruments' currencies. Raises BookError if the archive lacks one."""
+    keys = sorted(known, key=lambda key: value_of(known[key].facts, "kind") != "forex")
+    pairs = {k: pair_of(key) for k, key in enumerate(keys) if value_of(known[key].facts, "kind") != "future"}
+    found: set[str] = set()
+    for key in chosen:
+        if (foreign := money_of(known[key].currency or home)) == money_of(home):
+            continue
+        if not (legs := conversion(foreign, money_of(home), pairs)):
+            fact = known[key].facts["currency"]
+            is_ = "seems to be" if fact.origin == "assumed" else "is"
+            raise BookError(
+                f"{key} {is_} quoted in {foreign}, but the book's currency is {home}; {'import' if where else 'add'}"
+                f" the pair {home}/{foreign}, or choose instruments of one currency with --instrument"
+            )
+        found.update({keys[leg.place] for leg in legs} - {key})
+    return sorted(found)
+
+
+def _entry(key: str, definition: Definition, *, is_stored: bool, is_traded: bool) -> dict[str, Any]:
+    """Return an instrument's entry. It spells out a definition that the archive lacks, as a lake does.
+
+    Spot is not shorted, because no file shows what borrowing costs.
+    """
+    entry, settings = {"id": key}, definition.settings({"id": key})
+    if not is_stored:
+        obvious = _DEFAULTS | {"currency": currency_of(key), "assumed": settings["assumed"], "lot_size": None}
+        entry |= {name: value for name, value in settings.items() if value != obvious[name]}
+    if not is_traded:
+        return entry | {"traded": False}
+    if settings["kind"] == "spot":
+        return entry | {"shortable": False}
+    return entry | {"shortable": True, "leverage": 1 if _never_closes(definition) else FUTURES_LEVERAGE}
+
+
+def _cash(definition: Definition, currency: str) -> int:
+    """Return enough cash to trade an instrument: more than usual only if an order would not pay for two lots."""
+    settings = definition.settings({})
+    is_large = settings["kind"] == "future" and not _never_closes(definition)
+    usual = (FUTURES_CASH if is_large else CASH) * UNITS_PER_DOLLAR.get(currency, 1)
+    lot = definition.first_price * float(settings["lot_size"] * settings["multiplier"])
+    if lot <= usual / 10 or money_of(definition.currency or currency) != money_of(currency):
+        return usual
+    return int(10 ** math.ceil(math.log10(100 * lot)))
+
+
+def _never_closes(definition: Definition) -> bool:
+    return value_of(definition.facts, "time_zone") == "UTC"
+
+
+def _bar_ns(markets: Mapping[str, Sample], where: str) -> int:
     """Return the length of the bars, in ns. Raises BookError if it differs between instruments."""
-    first = {market.interval_ns: market.key for market in reversed(markets) if market.interval_ns}
+    first = {each.interval_ns: key for key, each in reversed(list(markets.items())) if each.interval_ns}
     if len(first) > 1:
         lengths = " and ".join(f"{key} of {length_ns / NS_PER_S:g} s" for length_ns, key in sorted(first.items()))
         raise BookError(f"{where}: contains bars of {lengths}, but a book has one bar length; choose with --instrument")
     return next(iter(first), NS_PER_MIN)
 
 
-def _flash_move_pct(market: Market) -> float:
-    """Return a bar's move, in %, that is exceeded at most a handful of times a year; 0 without bars."""
-    return max(FLASH_SIGMAS * market.sigma_pct, market.rare_move_pct)
-
-
-def _lot_of(market: Market) -> Decimal:
-    """Return the lot size seen in the data, or one worth a small order if there is none or it costs too much."""
-    price = Decimal(market.highest_price)
-    if market.lot_size is not None and market.lot_size * price <= MAX_LOT_VALUE:
-        return market.lot_size
-    return min(Decimal(1), Decimal(1).scaleb(math.floor((MAX_GUESSED_LOT_VALUE / price).log10())))
-
-
-def _text_keys_of(keys: Sequence[str], markets: Sequence[Market]) -> tuple[str, ...]:
-    """Return the text keys that name an instrument; if none does, return (), which takes all texts."""
-    names = set(by_text_key(market.key for market in markets))
-    return tuple(key for key in keys if key in names)
+def _followed(text_keys: Sequence[str], named: set[str]) -> tuple[str, ...]:
+    """Return the keys of the instruments and the market. If none names an instrument, return (), which takes all."""
+    return () if named.isdisjoint(text_keys) else tuple(key for key in text_keys if key in named or key == MARKET)

@@ -17,12 +17,12 @@ from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.display.output import json_text
-from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
-from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.definitions import defined
+from quorum.storage.book.fitting import Fitted
 from quorum.storage.book.read_errors import reading
 
 SCHEMA_FILE = "book.schema.json"
@@ -30,7 +30,7 @@ SCHEMA_FILE = "book.schema.json"
 MAX_LINES = 30
 """Longest starter book. Instruments that would make it longer are listed in a file of their own."""
 COMMENT_COLUMN = 32
-ABOUT_INSTRUMENTS = "with the step of a quantity; `shortable: false` drops all shorts"
+ABOUT_INSTRUMENTS = "with what the archive does not define; `shortable: false` drops all shorts"
 MODES = {
     "consensus": "enter when vote and rule agree, exit when the vote turns",
     "override": "like consensus, but a very confident vote acts at once",
@@ -74,7 +74,7 @@ def book_yaml(
         *_limits(fitted, has_portfolio=has_portfolio),
     )
     with reading(Path(file)):  # it may have too many instruments
-        written = parse_yaml(text)
+        written = defined(parse_yaml(text), fitted.definitions)
     book = parse_book(with_calendars(written) | {"strategy": written["strategy"] | {"rule": "ema_cross"}})
     if full:
         values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
@@ -117,24 +117,14 @@ def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
     yield "defaults: recommended", "for what is left out: breakers on, time limits scaled to the bars"
     yield f"archive: {_flow(archive)}", "market data and texts, relative to this file"
     yield f"currency: {_flow(fitted.currency)}", ""
-    yield "cash: 100000", ""
+    yield f"cash: {fitted.cash}", ""
     if fitted.periods_per_year != Fitted(()).periods_per_year:
         yield f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"
     yield "instruments:", ABOUT_INSTRUMENTS
-    yield from ((f"  - {_flow(_instrument(each))}", "") for each in fitted.instruments)
+    yield from ((f"  - {_flow(each)}", "") for each in fitted.instruments)
     yield f"features: {{bar_s: {fitted.bar_s}, ema_fast: {fast}, ema_slow: {slow}}}", "bar in seconds, averages in bars"
     checked = {"crash_move_pct": fitted.crash_move_pct} if fitted.crash_move_pct else {}
     yield f"text: {_flow({'keys': fitted.keys} | checked)}", "use only texts about these; [] uses all"
-
-
-def _instrument(traded: Traded) -> dict[str, object]:
-    """Return an instrument's settings. Spot is not shorted, because no file shows what borrowing costs."""
-    derivative = implied_by(traded.id)
-    settings = traded._asdict() | {"shortable": traded.shortable or bool(derivative)}
-    for unknown in ("tick_size", "calendar"):
-        if not settings[unknown]:
-            del settings[unknown]
-    return settings | (derivative | {"leverage": 1} if derivative else {})
 
 
 def _strategy(mode: str, rule: str) -> Iterator[Line]:
@@ -170,7 +160,7 @@ def _limits(fitted: Fitted, *, has_portfolio: bool) -> Iterator[Line]:
     breakers = {"max_drawdown_pct": 20.0, "max_daily_loss_pct": 2.0, "flash_move_pct": fitted.flash_move_pct}
     yield f"breakers: {_flow(breakers)}", "block entries; null is off"
     costs = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}
-    yield f"venue: {_flow(costs | ({} if fitted.has_volume else {'max_volume_pct': None}))}", "simulated costs"
+    yield f"venue: {_flow(costs)}", "simulated costs"
 
 
 def _every_setting(section: Schema, values: dict[str, Any], written: dict[str, Any]) -> Iterator[Line]:

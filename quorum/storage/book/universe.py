@@ -16,16 +16,18 @@ from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import times_of
 from quorum.schemas.errors import BookError
+from quorum.storage.book.definitions import with_definitions
 from quorum.storage.book.read_errors import reading
 
 HEADER = ["symbol", "joined", "left"]
 
 
-def with_archive(data: dict[str, Any], archive: str | PathLike[str] | None) -> dict[str, Any]:
-    """Return a book's settings in which patterns match the archive that an option names, instead of the book's own."""
-    if archive is None or not any("*" in str(x.get("id")) and not x.get("members") for x in _universes(data)):
+def with_archive(data: dict[str, Any], folder: Path, archive: str | PathLike[str] | None) -> dict[str, Any]:
+    """Return a book's settings with the instruments of the archive that an option names, instead of the book's own."""
+    if archive is None:
         return data
-    return data | {"archive": archive if fspath(archive).startswith(S3_PREFIX) else str(Path(archive).absolute())}
+    place = fspath(archive) if fspath(archive).startswith(S3_PREFIX) else str(Path(archive).absolute())
+    return data | {"archive": place} if _universes(data) else with_definitions(data, folder, place)
 
 
 def with_universe(data: dict[str, Any], folder: Path) -> dict[str, Any]:

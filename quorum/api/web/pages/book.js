@@ -4,7 +4,7 @@ import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
-import { badge, button, card, caveats, empty, heading, name, part, select } from "../parts/basics.js";
+import { badge, button, caption, card, caveats, empty, heading, name, part, prose, select } from "../parts/basics.js";
 import { eventList } from "../parts/events.js";
 import { server } from "../parts/frame.js";
 import {
@@ -57,6 +57,7 @@ export async function bookPage(route) {
     health && healthAlarm(health),
     caveats(moment.caveats, results?.caveats),
     results && resultTiles(results),
+    results?.notes?.length > 0 && caption(prose(results.notes.join(" "))),
     h("div.moment.stack", { class: isPast && "past" },
       slider(moment, isPast),
       !results && figures(book, state, isPast ? null : health),

@@ -10,6 +10,7 @@ import { entry } from "./work-form.js";
 const MAX_MIB = 512;
 const OPTIONS = {
   instrument: ["Instrument", "Such as `BTC/USDT@binance`. Paper trading takes its prices from that venue."],
+  define: ["Definition", "Corrects what the instrument is, such as `exchange=XTKS lot_size=100`."],
   tz: ["Time zone", "Of times without one, such as `America/New_York` or `UTC+2`."],
   interval: ["Bar length", "Such as `1m`, `4h` or `1d`."],
   time_format: ["Time format", "For ambiguous dates, such as `%m/%d/%Y %H:%M`."],

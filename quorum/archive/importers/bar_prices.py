@@ -1,0 +1,82 @@
+"""Finds the open, high, low and close of bars, and says in the report which of them the file did not state."""
+
+from __future__ import annotations
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.archive.column_checks import Mask
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.column_mapping import Picked
+from quorum.archive.importers.column_names import OHLC
+from quorum.archive.importers.numbers import is_blank
+from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.layout import by_value
+from quorum.schemas.base import NS_PER_DAY
+
+NOISE = 1e-9
+"""Relative error of prices that were computed, as by an adjustment."""
+MAX_OUTSIDE = 0.03
+"""How far an open or a close may lie outside its bar's range, relative to the price, and still be believed."""
+MAX_WIDENED_SHARE = 0.25
+"""If more bars than this share have a price outside their range, the columns are probably mixed up."""
+_FILLS = "which also stands for the open, high and low, so orders fill at the next close and stops see only closes"
+
+
+def bar_prices(columns: Picked, written: Picked, batch: Batch) -> Picked:
+    """Return the four prices from the `columns` that were read. `written` has them as the file states them.
+
+    Without their own columns, they are the adjusted ones, the midpoints, one side's, or else all the close.
+    """
+    names = {price: price if price in columns else f"adjusted_{price}" for price in OHLC}
+    if columns.keys() >= set(names.values()):
+        found = {price: columns[name] for price, name in names.items()}
+        if not (np.asarray(found["high"]) > 0).all():
+            found = _completed(found, [written[names[price]] for price in OHLC[:3]], columns, batch)
+    elif quoted := [side for side in ("bid", "ask") if all(f"{side}_{price}" in columns for price in OHLC)]:
+        found = {p: pc.divide(pc.add(columns[f"{quoted[0]}_{p}"], columns[f"{quoted[-1]}_{p}"]), 2) for p in OHLC}
+        which = "midpoints of bid and ask" if len(quoted) > 1 else f"{quoted[0]}s"
+        batch.note(f"prices are the {which}; the spread is not stored, so add it to the book's costs")
+    else:
+        batch.note(f"the bars have only a close, {_FILLS}")
+        for key in pc.unique(columns["key"]).to_pylist():
+            batch.report.unmodeled.setdefault(key, {})["only closes"] = []
+        return dict.fromkeys(OHLC, columns[names["close"]])
+    return _widened(found, columns[ROW], batch)
+
+
+def _completed(prices: Picked, cells: list[pa.ChunkedArray], columns: Picked, batch: Batch) -> Picked:
+    """Fill in the close where the `cells` of open, high and low are all blank or 0, as in an index's early years."""
+    is_bare: Mask = np.asarray(prices["close"]) > 0
+    for price, written in zip(OHLC, cells, strict=False):
+        is_bare &= is_blank(written).to_numpy() | (np.asarray(prices[price]) == 0)
+    if not is_bare.any():
+        return prices
+    batch.note(f"{is_bare.sum():,} bars have only a close, {_FILLS}")
+    bare = pa.table({name: columns[name] for name in ("key", "observed_at")}).filter(is_bare).drop_null()
+    for key, rows in by_value(bare, "key"):
+        at = rows["observed_at"].to_numpy()
+        firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
+        batch.report.unmodeled.setdefault(key, {})["some closes"] = at[firsts].tolist()
+    return {price: pc.if_else(is_bare, prices["close"], column) for price, column in prices.items()}
+
+
+def _widened(prices: Picked, rows: pa.ChunkedArray, batch: Batch) -> Picked:
+    """Widen the range of bars whose open or close lies just outside it, as in 3 % of the days of Yahoo's currencies."""
+    first, high, low, last = (np.asarray(prices[price]) for price in OHLC)
+    top, bottom = np.maximum(first, last), np.minimum(first, last)
+    if not (is_outside := (top > high) | (bottom < low)).any():
+        return prices
+    with np.errstate(all="ignore"):
+        excess = np.maximum(top - high, low - bottom) / np.abs(last)
+    is_noise = is_outside & (excess <= NOISE)
+    is_near = (excess > NOISE) & (excess <= MAX_OUTSIDE) & (low <= high)
+    is_near &= np.mean(excess > NOISE) <= MAX_WIDENED_SHARE
+    if is_near.any():
+        batch.note(
+            f"{is_near.sum():,} bars open or close outside their range, by up to {100 * excess[is_near].max():.2g} %,"
+            f" so their high or low was moved to that price (first: row {rows[int(is_near.argmax())]})"
+        )
+    bounds = {"high": np.maximum(high, top), "low": np.minimum(low, bottom)}
+    return prices | {name: pc.if_else(is_noise | is_near, bound, prices[name]) for name, bound in bounds.items()}

@@ -1,0 +1,97 @@
+"""What a file tells about its instruments: by its name, its folders, its layout and its columns."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import numpy as np
+import pyarrow as pa
+
+from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.column_mapping import Picked
+from quorum.archive.importers.file_names import FREQTRADE_CONTRACT, tradingview_name
+from quorum.archive.instruments.definition import Facts, assumed, read, strongest, value_of
+from quorum.archive.instruments.evidence import Clues
+from quorum.archive.instruments.exchanges import BY_NAME, CRYPTO_EXCHANGES, SEVERAL_CURRENCIES
+from quorum.archive.instruments.names import kind_at, of_exchange, of_instrument, of_symbol
+from quorum.archive.instruments.stated import stated_facts
+from quorum.archive.instruments.trading_hours import calendar_at
+from quorum.schemas.currencies import NATIONAL, SUBUNITS, currency_of
+from quorum.schemas.errors import ArchiveError
+
+_BINANCE_FUTURES = ",close_time,quote_volume,count,taker_buy_volume,"
+"""Part of the header of its futures' candles. Those of spot have no header."""
+_BINANCE_NAME = re.compile(r"[A-Z0-9_]+-(\d+(?:[smhdw]|mo)|trades|aggTrades|bookTicker)-20\d\d-\d\d")
+_BINANCE_FOLDERS = re.compile(r"/(spot|futures/[uc]m)/(daily|monthly)/")
+
+
+def of_file(path: Path, table: pa.Table, batch: Batch) -> Facts:
+    """Return what a file tells about all of its instruments."""
+    vendor = batch.vendor
+    facts = read(f"as in the files of {vendor.name}", exchange=vendor.exchange, volume=vendor.volume)
+    if named := tradingview_name(path.name):
+        return facts | of_exchange(named[0], f"TradingView's {named[0]}")
+    if _BINANCE_NAME.match(path.name):
+        folders = _BINANCE_FOLDERS.search(path.absolute().as_posix())
+        is_contract = folders[1] != "spot" if folders else _BINANCE_FUTURES in ",".join(table.column_names)
+        contract = "future" if re.match(r"[A-Z0-9]+_\d{6}-", path.name) else "perpetual"
+        return facts | read("Binance's layout", kind=contract if is_contract else "crypto" if folders else "")
+    folder = path.absolute().parent
+    folder = folder.parent if FREQTRADE_CONTRACT.match(path.name) else folder
+    for word in (re.split("[-_ ]", path.name)[0], folder.name):
+        if word.upper() in CRYPTO_EXCHANGES:
+            return facts | of_exchange(word, "the file's path")
+    return facts
+
+
+def of_rows(picked: Picked, keys: pa.DictionaryArray, own_symbol: str, batch: Batch) -> dict[str, Clues]:
+    """Return the clues about each instrument, from its first row. Raises ArchiveError if they contradict its id."""
+    names, found = keys.dictionary.to_pylist(), {}
+    firsts = np.unique(keys.indices.to_numpy(), return_index=True)[1].tolist() if names[1:] else [0]
+    for row in firsts if len(keys) else ():
+        symbol, currency, exchange = (
+            str(picked[name][row].as_py() or "").strip() if name in picked else ""
+            for name in ("symbol", "currency", "exchange")
+        )
+        key, symbol = keys[row].as_py(), symbol or own_symbol
+        facts = strongest(_of_cells(currency, exchange), of_symbol(symbol), batch.told)
+        is_yahoos = "adjusted_close" in picked or batch.vendor.name == "Yahoo"
+        if is_yahoos and currency_of(symbol) and re.fullmatch(r"\w+-[A-Z]{3}", symbol):
+            facts |= read("Yahoo counts a coin's in money", volume="notional")
+        if "currency" not in batch.settings.define:
+            _check_currency(key, symbol, facts)
+        found[key] = Clues(facts, symbol)
+    return found
+
+
+def _of_cells(currency: str, exchange: str) -> Facts:
+    facts = read("its column", currency=currency if currency in NATIONAL or currency in SUBUNITS else "")
+    named = of_exchange(exchange, "its column")
+    if named and kind_at(code := value_of(named, "exchange")) == "stock":  # TSE may be Tokyo, Toronto or Taiwan
+        return facts | assumed("its column", exchange=code)
+    return facts | named
+
+
+def _check_currency(key: str, symbol: str, facts: Facts) -> None:
+    """Raise ArchiveError if `--instrument` puts a stock into another currency than that of its exchange."""
+    exchange, named = BY_NAME.get(value_of(facts, "exchange")), currency_of(key)
+    if not (exchange and named and "/" in key) or facts["exchange"].origin == "assumed" or "currency" in facts:
+        return
+    own = SUBUNITS.get(exchange.currency, exchange.currency)
+    if own != SUBUNITS.get(named, named) and exchange.code not in SEVERAL_CURRENCIES:
+        raise ArchiveError(
+            f"{symbol} is listed at {exchange.code}, which quotes in {own}, but {key} is in {named}; correct"
+            f" --instrument, or confirm it with --define currency={named}"
+        )
+
+
+def shared_calendar(batch: Batch) -> str:
+    """Return the calendar of the stock exchange at which all of a batch's instruments are known to be listed, or ""."""
+    stated, found = stated_facts(batch.settings.define), set()
+    for key, clues in batch.clues.items():
+        fact = of_instrument(key, clues.facts | stated).get("exchange")
+        if fact is None or fact.origin == "assumed" or kind_at(fact.value) != "stock":
+            return ""
+        found.add(calendar_at(fact.value))
+    return found.pop() if len(found) == 1 else ""

@@ -1,0 +1,156 @@
+"""The exchanges that Quorum recognizes, what data vendors call them, and the rules of their stocks."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+from quorum.archive.instruments.definition import NONE
+
+
+class Exchange(NamedTuple):
+    """An exchange, or several that share their hours and currency."""
+
+    code: str
+    """Its market identifier code (ISO 10383), as far as exchange_calendars uses one."""
+    currency: str
+    """The currency of most of its prices."""
+    suffixes: str
+    """What Yahoo, Stooq, Reuters and tushare append to its tickers."""
+    names: str
+    """What TradingView, LEAN and brokers call it."""
+    calendar: str = ""
+    """Empty if the calendar has the exchange's own code."""
+    price_limits_pct: str = ""
+    """Daily limits of its stocks, former ones included. Tokyo's depend on the price, and begin at about this."""
+
+
+STOCK_EXCHANGES = (
+    Exchange("XNYS", "USD", "US OQ", "US USA NYSE NASDAQ AMEX ARCA NYSEARCA BATS OTC XNAS ARCX XASE"),
+    Exchange("XLON", "GBp", "L UK LON LSE", "LSE LON"),
+    Exchange("XETR", "EUR", "DE XETRA", "XETRA IBIS"),
+    Exchange("XTKS", "JPY", "T JP", "TSE TYO JPX TSEJ", price_limits_pct="14"),
+    Exchange("XSHG", "CNY", "SS SH", "SSE SHSE"),
+    Exchange("XSHE", "CNY", "SZ", "SZSE", "XSHG"),
+    Exchange("BJSE", "CNY", "BJ", "", "XSHG"),
+    Exchange("XHKG", "HKD", "HK", "HKEX SEHK"),
+    Exchange("XNSE", "INR", "NS NSE", "NSE INDIA", "XBOM", "2,5,10,20"),
+    Exchange("XBOM", "INR", "BO BSE", "BSE", price_limits_pct="2,5,10,20"),
+    Exchange("XKRX", "KRW", "KS KQ", "KRX KOSDAQ", price_limits_pct="15,30"),
+    Exchange("XTAI", "TWD", "TW TWO", "TWSE TPEX", price_limits_pct="7,10"),
+    Exchange("XTSE", "CAD", "TO V NE", "TSX TSXV NEO"),
+    Exchange("XASX", "AUD", "AX AU", "ASX"),
+    Exchange("BVMF", "BRL", "SA", "BMFBOVESPA B3"),
+    Exchange("XPAR", "EUR", "PA", "EURONEXT SBF"),
+    Exchange("XSWX", "CHF", "SW VX", "SIX"),
+    Exchange("XAMS", "EUR", "AS", "AEB"),
+    Exchange("XBRU", "EUR", "BR", ""),
+    Exchange("XLIS", "EUR", "LS", ""),
+    Exchange("XMAD", "EUR", "MC", "BME"),
+    Exchange("XMIL", "EUR", "MI", "MIL BVME"),
+    Exchange("XFRA", "EUR", "F MU BE", "FWB"),
+    Exchange("XSTU", "EUR", "SG", "SWB"),
+    Exchange("XDUS", "EUR", "DU", "DUS"),
+    Exchange("XHAM", "EUR", "HM", "HAM"),
+    Exchange("XWBO", "EUR", "VI", "VIE"),
+    Exchange("XDUB", "EUR", "IR", ""),
+    Exchange("ASEX", "EUR", "AT", "ATHEX"),
+    Exchange("XHEL", "EUR", "HE", "OMXHEX"),
+    Exchange("XTAL", "EUR", "TL", "OMXTSE"),
+    Exchange("XRIS", "EUR", "RG", "OMXRSE"),
+    Exchange("XLIT", "EUR", "VS", "OMXVSE"),
+    Exchange("XSTO", "SEK", "ST", "OMXSTO"),
+    Exchange("XCSE", "DKK", "CO", "OMXCOP"),
+    Exchange("XOSL", "NOK", "OL", "OSL"),
+    Exchange("XICE", "ISK", "IC", "OMXICE"),
+    Exchange("XWAR", "PLN", "WA PL", "GPW"),
+    Exchange("XPRA", "CZK", "PR", "PSECZ"),
+    Exchange("XBUD", "HUF", "BD HU", "BET"),
+    Exchange("XBSE", "RON", "RO", "BVB"),
+    Exchange("XMOS", "RUB", "ME", "MOEX RUS"),
+    Exchange("XIST", "TRY", "IS", "BIST", price_limits_pct="10,20"),
+    Exchange("XTAE", "ILA", "TA", "TASE"),
+    Exchange("XSAU", "SAR", "SR", "TADAWUL", price_limits_pct="10"),
+    Exchange("XDFM", "AED", "AE", "DFM"),
+    Exchange("DSMD", "QAR", "QA", "QSE", NONE),
+    Exchange("XCAI", "EGP", "CA", "EGX", NONE),
+    Exchange("XJSE", "ZAc", "JO", "JSE"),
+    Exchange("XKAR", "PKR", "KA", "PSX"),
+    Exchange("XSES", "SGD", "SI", "SGX"),
+    Exchange("XKLS", "MYR", "KL", "MYX", price_limits_pct="30"),
+    Exchange("XBKK", "THB", "BK", "SET", price_limits_pct="30"),
+    Exchange("XIDX", "IDR", "JK", "IDX", price_limits_pct="7,15,20,25,35"),
+    Exchange("XPHS", "PHP", "PS", "PSE"),
+    Exchange("XSTC", "VND", "VN", "HOSE", NONE, "7"),
+    Exchange("XNZE", "NZD", "NZ", "NZX"),
+    Exchange("XMEX", "MXN", "MX", "BMV"),
+    Exchange("XBUE", "ARS", "BA", "BCBA"),
+    Exchange("XSGO", "CLP", "SN", "BCS"),
+    Exchange("XBOG", "COP", "CL", "BVC"),
+    Exchange("XLIM", "PEN", "LM", "BVL"),
+)
+"""The most common come first, because the first one is assumed where several fit the data."""
+FUTURES_EXCHANGES = (
+    Exchange("CMES", "USD", "CME CBT NYM CMX", "CME CBOT NYMEX COMEX GLOBEX"),
+    Exchange("IEPA", "USD", "NYB", "ICE ICEUS"),
+    Exchange("XCBF", "USD", "", "CFE"),
+    Exchange("XEUR", "EUR", "", "EUREX"),
+    Exchange("XHKF", "HKD", "", "HKFE", "XHKG"),
+    Exchange("XOSE", "JPY", "", "", "XTKS"),
+    Exchange("CCFX", "CNY", "CFX", "CFFEX", "XSHG"),
+)
+_ALL = STOCK_EXCHANGES + FUTURES_EXCHANGES
+BY_NAME = {name: each for each in _ALL for name in (each.code, *each.names.split())}
+BY_SUFFIX = {suffix: each for each in _ALL for suffix in (each.code, *each.suffixes.split())}
+CRYPTO_EXCHANGES = frozenset(
+    """BINANCE BINANCEUS BINANCEUSDM BITFINEX BITGET BITMEX BITSTAMP BYBIT COINBASE DERIBIT DYDX GATEIO GEMINI HUOBI
+    HYPERLIQUID KRAKEN KUCOIN MEXC OKX POLONIEX UPBIT""".split()
+)
+SEVERAL_CURRENCIES = ("XLON", "XSWX", "XSES")
+"""Exchanges at which many funds and some stocks are quoted in a foreign currency."""
+CHINESE = ("XSHG", "XSHE", "BJSE")
+
+_INDICES = {
+    "XNYS": "GSPC SPX SP500 S&P500 S&P-500 DJI DJIA IXIC NDX NDQ RUT NYA VIX",
+    "XLON": "FTSE FTSE100 UKX FTMC",
+    "XETR": "GDAXI DAX MDAXI STOXX50E SX5E",
+    "XTKS": "N225 NI225 NKX NIKKEI NIKKEI225 TOPIX",
+    "XHKG": "HSI HSCE",
+    "XNSE": "NSEI NIFTY NIFTY50 NIFTY-50 NSEBANK BANKNIFTY",
+    "XBOM": "BSESN SENSEX",
+    "XKRX": "KS11 KOSPI",
+    "XTAI": "TWII TAIEX",
+    "XTSE": "GSPTSE",
+    "XASX": "AXJO AORD",
+    "BVMF": "BVSP IBOV IBOVESPA",
+    "XPAR": "FCHI CAC40 N100",
+    "XSWX": "SSMI",
+    "XAMS": "AEX",
+    "XMAD": "IBEX35",
+    "XWAR": "WIG WIG20",
+    "XIDX": "JKSE",
+    "XMEX": "MXX",
+}
+INDICES = {name: code for code, names in _INDICES.items() for name in names.split()}
+"""The exchanges of well-known indices."""
+
+_A_SHARES = {
+    r"(60|00)\d{4}": "5,10",  # 5 is for companies under special treatment
+    r"30\d{4}": "5,10,20",  # ChiNext has had 20 since August 2020
+    r"68\d{4}": "20",
+    r"(43|8\d|92)\d{4}": "30",
+    r"(51[02567]|56\d|588)\d{3}": "10,20",  # funds of A shares
+}
+_B_SHARES = {"900": "USD", "200": "HKD"}
+
+
+def stock_rules(exchange: Exchange, ticker: str) -> dict[str, str]:
+    """Return the values of the facts that follow from where a stock is listed."""
+    if exchange.code not in CHINESE:
+        return {"price_limits_pct": exchange.price_limits_pct} if exchange.price_limits_pct else {}
+    if currency := _B_SHARES.get(ticker[:3]):
+        return {"currency": currency, "price_limits_pct": "5,10", "same_day_sale": "false"}
+    if re.fullmatch(r"(1[12]\d|51[138])\d{3}", ticker):  # bonds, and funds of bonds, gold and foreign stocks
+        return {}
+    limits = next((limits for pattern, limits in _A_SHARES.items() if re.fullmatch(pattern, ticker)), "5,10,20")
+    return {"price_limits_pct": limits, "same_day_sale": "false"}

@@ -1,0 +1,248 @@
+"""Completes an instrument's definition from what is told about it and from its data. Nothing else guesses."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Sequence
+from decimal import Decimal
+from itertools import chain, tee
+
+from msgspec.structs import replace
+
+from quorum.archive.instruments import trading_hours
+from quorum.archive.instruments.definition import FACTS, NONE, Definition, Facts, assumed, read, strongest, value_of
+from quorum.archive.instruments.exchanges import BY_NAME, SEVERAL_CURRENCIES, STOCK_EXCHANGES, stock_rules
+from quorum.archive.instruments.futures import AMBIGUOUS, CONTRACTS, root_of
+from quorum.archive.instruments.names import METALS, SPOT_COIN, kind_at, listing, of_instrument
+from quorum.archive.instruments.sample import Sample
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
+from quorum.schemas.currencies import DOLLARS, SUBUNITS
+
+FRACTION = "0.0001"
+"""The lot of what is not counted in whole units."""
+REVERSE_SPLITS = 50
+"""A stock that once cost this many times its last price has most likely been adjusted for reverse splits."""
+Offsets = Sequence[tuple[int, int]]
+"""Some Unix times of daily bars, each with the offset from UTC that the file gives it, in s."""
+_TICKERS = {
+    r"(60|68)\d{4}": ("XSHG",),
+    r"(00|30)\d{4}": ("XSHE", "XKRX"),
+    r"\d{6}": ("XKRX", "XSHG", "XBOM"),
+    r"\d{4,5}": ("XTKS", "XHKG", "XTAI"),
+    r"[A-Z]{4}([3-6]|11)": ("BVMF",),
+}
+"""Exchanges by the form of their tickers."""
+
+
+def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "", offsets: Offsets = ()) -> Definition:
+    """Define an instrument. Each step adds only the facts that are still missing.
+
+    Args:
+        key: Its id, `SYMBOL@venue`.
+        told: What the user has stated and the source has told.
+        sample: Its data, if there is any.
+        symbol: What the source calls it, if that is not the id's symbol.
+        offsets: The offsets that the source writes beside its dates.
+    """
+    own, theirs = listing(key)[0], listing(symbol or key)[0]
+    ticker = theirs if root_of(theirs) or theirs.isdigit() else own
+    facts = of_instrument(key, told)
+    facts |= _kind(facts, ticker, sample)
+    kind = facts["kind"].value
+    if kind == "future":
+        facts = strongest(facts, _contract(facts, root_of(ticker) or ticker))
+    if kind in ("stock", "index") and sample and not _is_known(facts, "exchange"):
+        facts |= _exchange(facts, ticker, sample, offsets)
+    facts = _of_exchange(facts, ticker) | facts
+    hours, extra_days = _hours(facts, sample)
+    facts = _defaults() | _lot(facts, ticker, sample) | facts | hours | _tick(facts, sample) | _volume(facts, sample)
+    return Definition(
+        facts={name: facts[name] for name in FACTS if name in facts},
+        told=told,
+        extra_days=extra_days,
+        basis=sample.rank if sample else None,
+        first_price=float(sample.prices[0]) if sample else 0.0,
+    )
+
+
+def extended(definition: Definition, sample: Sample) -> Definition | None:
+    """Return a definition that also covers further data, or None if it must be derived from that data instead.
+
+    Later and coarser bars leave the facts as they are unless they contradict them, so earlier results stay the same.
+    """
+    facts, calendar = definition.facts, value_of(definition.facts, "calendar")
+    if definition.basis is None or sample.rank <= definition.basis:
+        return None
+    if sample.rank[0] > definition.basis[0]:
+        return definition
+    extra_days = trading_hours.extra_days(calendar, sample) if calendar else ()
+    if extra_days is None or (extra_days and facts["calendar"].origin == "assumed"):
+        return None
+    if sample.has_volume and facts["volume"] == _NO_VOLUME["volume"]:
+        return None
+    days = tuple(sorted({*definition.extra_days, *extra_days}))
+    return replace(definition, facts=facts | _tick(facts, sample), extra_days=days)
+
+
+def _is_known(facts: Facts, name: str) -> bool:
+    return name in facts and facts[name].origin != "assumed"
+
+
+def _is_stated(facts: Facts, name: str) -> bool:
+    return name in facts and facts[name].origin == "stated"
+
+
+def _is_crypto(facts: Facts) -> bool:
+    """Return whether it is a coin or a contract on one. Of futures, only these have an expiry from their source."""
+    kind, has_expiry = facts["kind"].value, "expiry" in facts and not _is_stated(facts, "expiry")
+    return kind in ("crypto", "perpetual") or has_expiry or value_of(facts, "currency") in DOLLARS - {"USD"}
+
+
+def _kind(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
+    usual = kind_at(exchange) if _is_known(facts, "exchange") and (exchange := value_of(facts, "exchange")) else ""
+    if _is_known(facts, "kind") or ("kind" in facts and usual != "future"):
+        return {}
+    if usual:
+        return SPOT_COIN if usual == "crypto" else {"kind": facts["exchange"].implying(usual)}
+    if sample and sample.trades_on_weekends:
+        return assumed("it trades on weekends", kind="crypto")
+    if contract := CONTRACTS.get(ticker):
+        if ticker not in AMBIGUOUS or (sample and _trades_like_future(sample, float(contract.tick_size))):
+            return assumed(f"its name and data fit the future on {contract.title}", kind="future")
+        return assumed(f"if it is the future on {contract.title}, state kind=future", kind="stock")
+    return assumed("nothing shows another", kind="stock")
+
+
+def _trades_like_future(sample: Sample, tick: float) -> bool:
+    """Return whether prices move in a contract's ticks and not in cents, or at nearly every hour of the day."""
+    hours = set((sample.times % NS_PER_DAY // NS_PER_HOUR).tolist())
+    return sample.is_on_grid(tick) and (tick > 0.01 or len(hours) > 20)  # noqa: PLR2004
+
+
+def _contract(facts: Facts, root: str) -> Facts:
+    """Return the terms of a future. Those of a coin's future are its exchange's own, whatever its name."""
+    if _is_crypto(facts):
+        return {}
+    if root not in CONTRACTS:
+        return assumed("the contract is unknown", multiplier="1", lot_size="1")
+    terms = CONTRACTS[root]._asdict() | {"lot_size": "1"}
+    reason = f"the future on {terms.pop('title')}"
+    return {name: facts["kind"].implying(value, reason) for name, value in terms.items() if value}
+
+
+def _exchange(facts: Facts, ticker: str, sample: Sample, offsets: Offsets) -> Facts:
+    """Return the exchange of a stock or an index whose source names none.
+
+    If the data fits exchanges with different currencies equally well, only a calendar is assumed.
+    """
+    currency = _whole(value_of(facts, "currency"))
+    possible = [each.code for each in STOCK_EXCHANGES if currency in ("", _whole(each.currency))]
+    reason, hinted = _hint(facts, ticker, offsets)
+    hinted, candidates = tee(code for code in hinted if code in possible)
+    if code := trading_hours.with_same_holidays(sample, chain(candidates, possible)):
+        return assumed("the same holidays", exchange=code)
+    if fitting := trading_hours.best_fitting(sample, hinted):
+        if len({BY_NAME[code].currency for code in fitting}) == 1:
+            return assumed(reason, exchange=fitting[0])
+        calendar = assumed(reason, calendar=trading_hours.calendar_at(fitting[0]))
+        return strongest(assumed(f"{' and '.join(fitting[:2])} both fit", exchange=NONE), facts, calendar)
+    if facts["kind"].value == "index" and value_of(facts, "exchange") in possible:
+        return {}
+    unknown = assumed("its data shows none", exchange=NONE)
+    if trading_hours.best_fitting(sample, possible[:1]):
+        return strongest(
+            unknown, facts, assumed("no price lies outside it", calendar=trading_hours.calendar_at(possible[0]))
+        )
+    return unknown
+
+
+def _hint(facts: Facts, ticker: str, offsets: Offsets) -> tuple[str, Iterable[str]]:
+    """Return the best sign of where an instrument is listed, and the exchanges to which it points."""
+    if "exchange" in facts:
+        return facts["exchange"].reason, [facts["exchange"].value]
+    if "calendar" in facts:
+        return "its calendar", [facts["calendar"].value]
+    if offsets:
+        return "the time zone of its dates", trading_hours.exchanges_at(offsets)
+    return "the form of its ticker", next((codes for form, codes in _TICKERS.items() if re.fullmatch(form, ticker)), ())
+
+
+def _whole(currency: str) -> str:
+    return SUBUNITS.get(currency, currency)
+
+
+def _of_exchange(facts: Facts, ticker: str) -> Facts:
+    """Return the calendar, the currency and the rules that follow from where an instrument trades."""
+    kind, exchange = facts["kind"], BY_NAME.get(value_of(facts, "exchange"))
+    if kind.value == "forex":
+        return {"calendar": kind.implying("FOREX", "a currency pair")}
+    if _is_crypto(facts):
+        return read("it never closes", calendar=NONE, time_zone="UTC")
+    if exchange is None:
+        return {}
+    values = {"calendar": trading_hours.calendar_at(exchange.code), "currency": _whole(exchange.currency)}
+    if kind.value == "stock":
+        values |= {"currency": exchange.currency} | stock_rules(exchange, ticker)
+    found = {name: facts["exchange"].implying(value, "its exchange") for name, value in values.items() if value}
+    if kind.value == "stock" and exchange.code in SEVERAL_CURRENCIES:
+        found |= assumed("most listings at its exchange", currency=exchange.currency)
+    return found
+
+
+def _hours(facts: Facts, sample: Sample | None) -> tuple[Facts, tuple[str, ...]]:
+    """Return the time zone and the dates that the calendar lacks. A calendar that would hide prices is taken back."""
+    calendar = value_of(facts, "calendar")
+    if not calendar:
+        return {}, ()
+    found = {"time_zone": facts["calendar"].implying(trading_hours.zone_in(calendar), f"that of {calendar}")}
+    extra_days = trading_hours.extra_days(calendar, sample) if sample else ()
+    if extra_days is None and not _is_stated(facts, "calendar"):
+        found |= assumed(f"it also trades outside the sessions of {calendar}", calendar=NONE)
+    return found, extra_days or ()
+
+
+def _defaults() -> Facts:
+    return (
+        assumed("orders can fill whenever it has a price", calendar=NONE)
+        | assumed("its prices count in the book's", currency=NONE)
+        | assumed("prices are not rounded", tick_size=NONE)
+        | read("one unit of what is priced", multiplier="1")
+    )
+
+
+def _lot(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
+    """Return the lot by the kind of instrument. It does not depend on the level of prices, which has no fixed unit."""
+    kind = facts["kind"].value
+    if kind == "stock" and sample and sample.fall > REVERSE_SPLITS:
+        lot = Decimal(1).scaleb(-min(12, math.ceil(math.log10(sample.fall))))
+        return assumed("its early prices seem multiplied by reverse splits", lot_size=f"{lot:f}")
+    if kind == "stock" and (_is_known(facts, "kind") or (sample and sample.has_whole_sizes)):
+        return assumed("whole shares", lot_size="1")
+    if kind == "forex" and ticker[:3] not in METALS:
+        return assumed("whole units", lot_size="1")
+    return assumed("fractions can be traded", lot_size=FRACTION)
+
+
+def _tick(facts: Facts, sample: Sample | None) -> Facts:
+    """Take back a source's tick if the prices are not on it. They are adjusted then, or the tick was once finer."""
+    tick = value_of(facts, "tick_size")
+    if tick and sample and not _is_stated(facts, "tick_size") and not sample.is_on_grid(float(tick)):
+        return assumed(f"its prices are no multiples of today's {tick}", tick_size=NONE)
+    return {}
+
+
+_NO_VOLUME = read("the data has none", volume=NONE)
+
+
+def _volume(facts: Facts, sample: Sample | None) -> Facts:
+    kind = facts["kind"]
+    if sample and not sample.has_volume and not _is_stated(facts, "volume"):
+        return _NO_VOLUME
+    if "volume" in facts:
+        return {}
+    if kind.value == "index":
+        return {"volume": kind.implying(NONE, "an index has none of its own")}
+    if kind.value == "forex":
+        return assumed("no vendor sees the whole market", volume="ticks")
+    return assumed("shares, coins or contracts", volume="units")

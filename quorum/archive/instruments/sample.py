@@ -1,0 +1,119 @@
+"""The part of an instrument's data that tells what it is: when it trades, at which prices, and in which sizes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.agents.common.calendar import SATURDAY, SUNDAY, weekday_of
+from quorum.archive.column_checks import Floats, Ints, Mask
+from quorum.archive.layout import by_value
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.fields import INT64_MAX
+
+COLUMNS = {
+    "bars": ("number", "close", "volume", "interval_ns", "high", "low"),
+    "trades": ("occurred_at", "price", "size"),
+    "quotes": ("occurred_at", "bid", "bid_size"),
+}
+"""The columns that a sample needs besides the key. The first three are a row's time, price and size."""
+FIRST_ROWS = 250
+"""Number of rows by which prices and sizes are judged. They are the first, so that later ones change nothing."""
+DENSE_ROWS = 10_000
+THINNING = 23
+"""One in this many rows of dense data is kept. It is a prime, so that they fall on all times of the day."""
+
+
+@dataclass(frozen=True)
+class Sample:
+    """An instrument's shortest bars, or without bars its ticks, oldest first."""
+
+    interval_ns: int
+    """0 for ticks."""
+    times: Ints
+    """When each bar opened, or each tick occurred."""
+    prices: Floats
+    sizes: Floats
+    has_range: Mask
+
+    @property
+    def rank(self) -> tuple[int, int]:
+        """Lower for a sample that is a better basis of a definition: one of shorter bars, or else an earlier one."""
+        return self.interval_ns or INT64_MAX, int(self.times[0])
+
+    @cached_property
+    def traded_at(self) -> Ints:
+        """The times, except those of rows that only repeat the last price, as some vendors write them on holidays."""
+        is_real = self.has_range | (self.sizes > 0)
+        is_real[0] = True
+        is_real[1:] |= self.prices[1:] != self.prices[:-1]
+        return self.times[is_real]
+
+    @cached_property
+    def days(self) -> Ints:
+        """The UTC days with trades, counted from 1970."""
+        days = self.traded_at // NS_PER_DAY
+        return days[np.append(True, days[1:] != days[:-1])]
+
+    @cached_property
+    def trades_on_weekends(self) -> bool:
+        """Whether it usually trades on both days. Futures and currencies open on Sunday evening."""
+        counts = np.bincount(weekday_of(self.days), minlength=7)
+        return self.interval_ns <= NS_PER_DAY and 2 * min(counts[SATURDAY], counts[SUNDAY]) >= counts.max()
+
+    @property
+    def has_volume(self) -> bool:
+        """Whether any row has a size."""
+        return bool(self.sizes.any())
+
+    @property
+    def has_whole_sizes(self) -> bool:
+        """Whether the first rows have sizes, and only whole ones."""
+        first = self.sizes[:FIRST_ROWS]
+        return bool(first.any() and (first == first.round()).all())
+
+    @property
+    def fall(self) -> float:
+        """The highest price as a multiple of the last."""
+        return float(self.prices.max() / self.prices[-1]) if self.prices[-1] > 0 else 1.0
+
+    def is_on_grid(self, tick: float) -> bool:
+        """Return whether nearly all of the first prices are multiples of a tick, as far as 32-bit floats show."""
+        steps = self.prices[:FIRST_ROWS] / tick
+        return bool(np.mean(np.abs(steps - steps.round()) <= 2e-7 * np.abs(steps)) >= 0.95)  # noqa: PLR2004
+
+
+def excerpt(kind: str, table: pa.Table) -> pa.Table:
+    """Return what `samples` needs of some market rows. Minutes and ticks of one instrument are thinned out."""
+    is_dense = len(table) > DENSE_ROWS and (kind != "bars" or pc.max(table["interval_ns"]).as_py() <= NS_PER_MIN)
+    if is_dense and len(table["key"].unique()) == 1:
+        step = THINNING if kind == "bars" else len(table) // DENSE_ROWS
+        table = table.take(np.r_[:FIRST_ROWS, FIRST_ROWS : len(table) : step])
+    if kind == "bars":
+        lengths, has_range = table["interval_ns"], pc.greater(table["high"], table["low"])
+    else:
+        lengths, has_range = np.zeros(len(table), np.int64), np.ones(len(table), np.bool_)
+    columns = [table["key"], lengths, *(table[name] for name in COLUMNS[kind][:3]), has_range]
+    return pa.table(columns, ["key", "interval_ns", "time", "price", "size", "has_range"])
+
+
+def samples(excerpts: Sequence[pa.Table]) -> dict[str, Sample]:
+    """Return the sample of each instrument in the excerpts."""
+    parts: dict[str, list[pa.Table]] = {}
+    for table in excerpts:
+        for key, rows in by_value(table, "key"):
+            parts.setdefault(key, []).append(rows)
+    return {key: _sample(pa.concat_tables(tables)) for key, tables in parts.items()}
+
+
+def _sample(rows: pa.Table) -> Sample:
+    lengths, times, *others = (column.to_numpy() for column in rows.columns[1:])
+    interval_ns = int(lengths[lengths > 0].min()) if lengths.any() else 0
+    own = np.flatnonzero(lengths == interval_ns)
+    own = own[times[own].argsort(kind="stable")]
+    return Sample(interval_ns, times[own], *(column[own] for column in others))

@@ -1,0 +1,131 @@
+"""Compares the times of an instrument's prices with the calendars of exchanges."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+from functools import cache
+
+import msgspec
+import numpy as np
+
+from quorum.agents.common.calendar import SATURDAY, calendar_of, local_sessions, weekday_of
+from quorum.archive.column_checks import Ints, Mask
+from quorum.archive.instruments.definition import NONE
+from quorum.archive.instruments.exchanges import BY_NAME, STOCK_EXCHANGES
+from quorum.archive.instruments.sample import Sample
+from quorum.connectors.files.calendars import ALWAYS, names, stored
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.hours import TradingHours
+from quorum.schemas.zones import zone_of
+
+MOST_OUTSIDE = 0.003
+"""Share of the prices that may lie outside a calendar's sessions: less than one day a year."""
+MOST_ON_WEEKENDS = 0.05
+"""Share of the daily bars that may be special sessions on a weekend. With more, their dates are not the exchange's."""
+TELLING_DAYS = 200
+"""Number of days from which holidays alone tell exchanges apart."""
+
+
+def calendar_at(exchange: str) -> str:
+    """Return the name of an exchange's calendar, or an empty string if Quorum has none."""
+    name = (BY_NAME[exchange].calendar or exchange) if exchange in BY_NAME else NONE
+    return "" if name == NONE else name
+
+
+def zone_in(calendar: str) -> str:
+    """Return the time zone of a calendar."""
+    return "UTC" if calendar == ALWAYS else _hours(calendar).zone
+
+
+def share_outside(calendar: str, times: Ints, interval_ns: int) -> float:
+    """Return the share of the bars or ticks that lie outside a calendar's sessions."""
+    if _are_dates(times, interval_ns):
+        return 1 - float(_is_open(calendar)[times // NS_PER_DAY].mean())
+    lengths = np.full(len(times), interval_ns or 1)
+    opens, closes = calendar_of(_hours(calendar)).trading_span(times, times + lengths, lengths)
+    return float(np.mean(opens >= closes))
+
+
+def bars_between(calendar: str, times: Ints, interval_ns: int) -> Ints:
+    """Return how many bars of up to a day fit into the sessions between each bar and the next. `times` are opens."""
+    sessions, ends, starts = calendar_of(_hours(calendar)), times[:-1] + interval_ns, times[1:]
+    if interval_ns == NS_PER_DAY:
+        days = sessions.days if _are_dates(times, interval_ns) else (sessions.day_opens + sessions.day_closes) // 2
+        return np.maximum(days.searchsorted(starts) - days.searchsorted(ends), 0)
+    lengths, at = sessions.closes - sessions.opens, np.stack([ends, starts])
+    session = sessions.closes.searchsorted(at)
+    elapsed = (lengths.cumsum() - lengths)[session] + np.maximum(at - sessions.opens[session], 0)
+    counts: Ints = np.maximum(elapsed[1] - elapsed[0], 0) // interval_ns
+    return counts
+
+
+def fits(calendar: str, sample: Sample) -> bool:
+    """Return whether nearly all prices lie in a calendar's sessions."""
+    return share_outside(calendar, sample.traded_at, sample.interval_ns) <= MOST_OUTSIDE
+
+
+def extra_days(calendar: str, sample: Sample) -> tuple[str, ...] | None:
+    """Return the dates that a calendar lacks, or None if it does not suit the prices even with them.
+
+    Lists of holidays have errors, and exchanges hold special sessions. A daily bar proves that the market was open.
+    """
+    if calendar == ALWAYS:
+        return ()
+    if not _are_dates(sample.traded_at, sample.interval_ns):
+        return () if fits(calendar, sample) else None
+    extra = sample.days[~_is_open(calendar)[sample.days]]
+    if np.count_nonzero(weekday_of(extra) >= SATURDAY) > MOST_ON_WEEKENDS * len(sample.days):
+        return None
+    return tuple(extra.astype("datetime64[D]").astype(str).tolist())
+
+
+def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
+    """Return the exchange whose trading days differ least from the sample's, if by less than a day in a hundred."""
+    if len(sample.days) < TELLING_DAYS or sample.interval_ns > NS_PER_DAY:
+        return ""
+    best, fewest = "", len(sample.days) / 100
+    for exchange in filter(calendar_at, exchanges):
+        if (differing := _differing_days(exchange, sample.days)) < fewest:
+            best, fewest = exchange, differing
+        if not fewest:  # each further calendar takes time to load
+            break
+    return best
+
+
+def best_fitting(sample: Sample, exchanges: Iterable[str]) -> list[str]:
+    """Return the exchanges in whose sessions the prices lie, and of those the ones with the fewest other days."""
+    fitting = (each for each in filter(calendar_at, exchanges) if fits(calendar_at(each), sample))
+    differing = {each: _differing_days(each, sample.days) for each in fitting}
+    return [each for each in differing if differing[each] == min(differing.values()) or sample.interval_ns > NS_PER_DAY]
+
+
+def _differing_days(exchange: str, days: Ints) -> int:
+    is_open = _is_open(calendar_at(exchange))
+    sessions, shared = np.count_nonzero(is_open[days[0] : days[-1] + 1]), np.count_nonzero(is_open[days])
+    return int(sessions + len(days) - 2 * shared)
+
+
+def exchanges_at(offsets: Sequence[tuple[int, int]]) -> Iterable[str]:
+    """Yield the stock exchanges whose clocks had these offsets from UTC. Each is a Unix time and an offset, in s."""
+    for exchange in STOCK_EXCHANGES:
+        if calendar := calendar_at(exchange.code):
+            zone = zone_of(zone_in(calendar))
+            own = (datetime.fromtimestamp(at, zone).utcoffset() for at, _ in offsets)
+            if [each.total_seconds() if each else 0 for each in own] == [offset for _, offset in offsets]:
+                yield exchange.code
+
+
+def _are_dates(times: Ints, interval_ns: int) -> bool:
+    return interval_ns == NS_PER_DAY and not (times % NS_PER_DAY).any()
+
+
+@cache
+def _hours(calendar: str) -> TradingHours:
+    return msgspec.convert(stored(names()[calendar]), TradingHours)
+
+
+@cache
+def _is_open(calendar: str) -> Mask:
+    """Return whether each day from 1970 on has a session. This needs no time zone, whose rules are slow to read."""
+    return np.bincount(local_sessions(_hours(calendar))[0] // NS_PER_DAY) > 0

@@ -1,0 +1,66 @@
+"""Says what a run has only assumed about its instruments, and which of their imported data it has not used.
+
+Most of that is ordinary, and becomes a note. What is likely to make the result wrong becomes a caveat.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from quorum.schemas.book.book import Book, Instrument
+
+MAX_NAMED, MAX_GROUPS = 3, 4
+Unused = Mapping[str, Sequence[str]]
+"""Instruments by the kind of their data that a run has not read; see `Archive.unused`."""
+_WHY_UNUSED = {
+    "news": "no voter reads them",
+    "tweets": "no voter reads them",
+    "series": "the strategy reads none",
+    "actions": "they apply only to spot",
+}
+
+
+def notes(book: Book, unused: Unused) -> Iterator[str]:
+    """Yield a sentence on the assumed settings, and one on each kind of unused data."""
+    alike: dict[str, list[str]] = {}
+    for each in book.instruments:
+        if each.traded and (words := [text for name, text in _in_words(each, book).items() if name in each.assumed]):
+            alike.setdefault(", ".join(words), []).append(each.id)
+    if groups := [f"for {_named(ids)}: {words}" for words, ids in alike.items()]:
+        more = "; book.json lists more" * (len(groups) > MAX_GROUPS)
+        yield f"Assumed {'; '.join(groups[:MAX_GROUPS])}{more}. `quorum import --define` corrects that."
+    for kind, reason in _WHY_UNUSED.items():
+        if kind in unused:
+            yield f"The imported {kind} of {_named(unused[kind])} were not used, because {reason}."
+
+
+def caveats(book: Book, unused: Unused) -> Iterator[str]:
+    """Yield the assumptions and omissions that could change the result by much."""
+    if "funding" in unused:
+        yield f"{_named(unused['funding'])}: the imported funding rates were not paid; set `kind: perpetual`."
+    traded = [each for each in book.instruments if each.traded]
+    unknown = [each.id for each in traded if "currency" in each.assumed and not each.quoted_in]
+    if unknown and any(each.quoted_in not in ("", "USD") for each in traded):
+        yield (
+            f"{_named(unknown)}: the currency is unknown, so the prices counted as {book.currency}; state it with"
+            " `quorum import --define currency=CODE`."
+        )
+
+
+def _in_words(instrument: Instrument, book: Book) -> dict[str, str]:
+    unit = "hundredths of " * (instrument.kind == "spot" and 100 * instrument.multiplier == 1)
+    return {
+        "kind": instrument.kind,
+        "calendar": f"calendar {instrument.calendar}" if instrument.calendar else "no calendar",
+        "currency": f"prices in {unit}{instrument.currency or book.currency}",
+        "multiplier": f"multiplier {instrument.multiplier:f}",
+        "lot_size": f"lots of {instrument.lot_size:f}",
+        "tick_size": f"ticks of {instrument.tick_size:f}" if instrument.tick_size else "no tick",
+        "volume": "no volume" if instrument.volume == "none" else f"volume in {instrument.volume}",
+        "price_limits_pct": "daily price limits",
+        "same_day_sale": "no sale on the day of purchase",
+    }
+
+
+def _named(ids: Sequence[str]) -> str:
+    return ", ".join(ids[:MAX_NAMED]) + f" and {len(ids) - MAX_NAMED:,} more" * (len(ids) > MAX_NAMED)

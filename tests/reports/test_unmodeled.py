@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import csv
+import json
 from pathlib import Path
 from typing import Any
 
@@ -296,3 +298,53 @@ def test_a_stop_that_waits_for_its_order_is_named_but_no_resting_exit(
     import_bars(tmp_path, COIN, EVERY_DAY, FLAT)
     found = str(summary_of(write_book(tmp_path, [COIN], f"{later} if last else 0.5"))["caveats"])
     assert (f"{COIN} has no stop" in found, "an exit" in found) == (is_bare, False)
+
+
+@pytest.mark.parametrize(
+    ("columns", "after", "split", "warning"),
+    [
+        ("a,b,c", 50, 0, "as in a split"),
+        ("a,b,c", 150, 0, ""),
+        ("Adj Close,b,c", 50, 0, ""),
+        ("Adj Close,Dividends,Stock Splits", 67, 0, ""),
+        ("Adj Close,Dividends,Stock Splits", 50, 2, "check the data"),
+        ("Adj Close,b,c", 1, 0, "check the data"),
+    ],
+)
+def test_a_crash_is_no_split_if_the_splits_are_known(
+    tmp_path: Path, columns: str, after: int, split: int, warning: str
+) -> None:
+    rows = (f"{at},{f'{100 if n < 6 else after},' * 5}0,{split * (n == 6)},1e9\n" for n, at in enumerate(WEEKDAYS))
+    import_text(tmp_path, STOCK, f"Date,Open,High,Low,Close,{columns},Volume\n{''.join(rows)}")
+    jumps = [each for each in summary_of(write_book(tmp_path, [STOCK]))["caveats"] if "price jumps" in each]
+    assert [warning in each for each in jumps] == [True] * bool(warning)
+
+
+@pytest.mark.parametrize(("payers", "is_named"), [("A", True), ("AB", False)])
+def test_a_stock_that_a_wide_list_of_dividends_omits_pays_none(tmp_path: Path, payers: str, is_named: bool) -> None:
+    ids, listed = [f"{each}@file" for each in "ABC"], tmp_path / "dividends.csv"
+    for name in ids:
+        import_bars(tmp_path, name, dates("2024-03-04", 30, weekdays=True), FLAT * 3)
+    listed.write_text("date,symbol,dividend\n" + "".join(f"2024-03-12,{each},0.5\n" for each in payers))
+    assert quorum("import", listed, "--into", tmp_path / "archive").code == 0
+    assert ("no dividends" in str(summary_of(write_book(tmp_path, ids, risk={"order_pct": 10}))["caveats"])) == is_named
+
+
+def test_orders_fill_at_the_next_of_adjusted_closes_which_need_no_dividends(tmp_path: Path) -> None:
+    rows = "".join(f"{at},{100 + n},1e9\n" for n, at in enumerate(dates("2024-04-01", 30, weekdays=True)))
+    import_text(tmp_path, STOCK, f"Date,Adj Close,Volume\n{rows}")
+    caveats = str(summary_of(write_book(tmp_path, [STOCK], risk={"order_pct": 10}))["caveats"])
+    assert "next close" in caveats
+    assert "no dividends" not in caveats
+    (fill,) = csv.DictReader((tmp_path / "run" / "trades.csv").read_text().splitlines())
+    assert float(fill["price"]) == 101
+
+
+@pytest.mark.parametrize("clocks", [[""], [f"T{hour}:30Z" for hour in range(13, 20)]], ids=["daily", "hourly"])
+@pytest.mark.parametrize("missing", [0, 1])
+def test_holidays_and_nights_are_no_gaps(tmp_path: Path, clocks: list[str], missing: int) -> None:
+    days = [day for day in dates("2024-03-25", 10, weekdays=True) if day != "2024-03-29"]
+    times = [day + clock for day in days for clock in clocks]
+    import_bars(tmp_path, "ACME@XNYS", times[:2] + times[2 + missing :], FLAT * 7)
+    (series,) = json.loads(quorum("data", "check", tmp_path / "archive", "--json").out)["series"]
+    assert series["gaps"]["missing"] == missing

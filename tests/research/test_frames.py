@@ -72,3 +72,13 @@ def test_a_series_that_ends_early_is_named(tmp_path: Path, monkeypatch: pytest.M
     api.replay(bars=week(), rule="follow_signal", series={"signal": dated}, report=False, out="run")
     assert ("series 'signal' ends" in (tmp_path / "run/summary.json").read_text()) == (days == 2)
     assert quorum("audit", "run").code == 0
+
+
+@pytest.mark.slow
+def test_a_frame_of_closes_trades_each_column_at_its_next_close(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    frame = {"Date": week()["Date"], "AA": np.arange(100.0, 108), "BB": [None, None, *np.arange(50.0, 56)]}
+    run = api.replay(bars=frame, signal=[1] * 8, report=False, venue={"slippage_bps": 0})
+    assert run.fills.column("price").to_pylist() == pytest.approx([101, 51], abs=0.02)

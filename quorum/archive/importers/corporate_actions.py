@@ -122,9 +122,11 @@ def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
     """Return the events of a source. Different dividends of one day add up. Raises ArchiveError."""
     events: dict[str, ActionTaken] = {}
     for key, at, action, value, symbol in dict.fromkeys(told):
-        name, what = action_id(key, action, at, source), f"the {action} of {key} on {utc(at)[:10]}"
+        name = action_id(key, action, at, source)
         if name in events and action != "dividend":
-            raise ArchiveError(f"{what} is there twice, with different values; keep one")
+            raise ArchiveError(
+                f"the {action} of {key} on {utc(at)[:10]} is there twice, with different values; keep one"
+            )
         whole = float(f"{value + events[name].per_share:.12g}") if name in events else value
         kind = cast("ActionKind", action)
         events[name] = ActionTaken(
@@ -133,7 +135,7 @@ def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
         try:
             check(events[name])
         except RefusedError as error:
-            raise ArchiveError(f"{what}: {error}; correct the file") from None
+            raise ArchiveError(f"the {action} of {key} on {utc(at)[:10]}: {error}; correct the file") from None
     return list(events.values())
 
 

@@ -76,7 +76,7 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
 
 
 def _may_be_blank(column: pa.ChunkedArray) -> bool:
-    return not (np.abs(floats(column)) > 0).all()
+    return not (np.abs(np.asarray(floats(column))) > 0).all()
 
 
 def _is_blank_or_zero(column: pa.ChunkedArray) -> pa.ChunkedArray:

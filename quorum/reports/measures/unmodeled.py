@@ -40,6 +40,8 @@ SPLIT_TOLERANCE = 0.06
 """How far the ordinary move of a day may take a price from the ratio of a split."""
 LARGEST_USUAL_MOVE = 1.75
 """Ratio of prices up to which the move of a week or a month is no sign of a split."""
+LARGEST_CRASH = 4.5
+"""Ratio of prices beyond which a move is more often bad data, such as pounds among pence, than real."""
 MAX_NAMED, MAX_LISTED = 3, 20
 _DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
 _NO_PRICES = np.empty(0, np.int64), np.empty(0)
@@ -125,6 +127,11 @@ _CONSEQUENCES = {
         " volatility and Sharpe ratio wrong; import bars with the same dates"
     ),
     "split": "the price jumps as in a split, which counted as a gain or a loss; import the corporate actions",
+    "jump": "the price jumps, although its splits are accounted for, which counted as a gain or a loss; check the data",
+    "closes": (
+        "the bars have only a close, so orders filled at the next close instead of the next open, and stops and limits"
+        " saw no price in between"
+    ),
     "dividends": (
         "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
         " the corporate actions"
@@ -226,7 +233,11 @@ def _of_currencies(
             yield "rate", name, f"after {_days(pauses)}"
     for k, currency in rates.foreign.items():
         name = book.instruments[k].id
-        if currency in map(money_of, book.venue.interest) or book.venue.at(name).has_swaps:
+        if (
+            k in rates.bought_outright
+            or currency in map(money_of, book.venue.interest)
+            or book.venue.at(name).has_swaps
+        ):
             continue
         if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
             yield "loan", name, currency
@@ -262,6 +273,8 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     for kind, name in (("dividends", "dividends"), ("negative", "negative prices")):
         if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
             yield kind, _days(times)
+    if market.holdings.since and ("only closes" in market.noted or market.noted.get("some closes")):
+        yield "closes", "" if "only closes" in market.noted else _days(market.noted["some closes"])
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
     for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "assumed", "unapplied"):
@@ -316,24 +329,33 @@ def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
 
 def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     """Yield the signs of splits, and long positions about whose dividends the import knew nothing."""
+    if closes or market.bar_ns > NS_PER_DAY:  # weeks and months do not show whether a market closes
+        yield from _of_splits(market, closes=closes)
+    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held) if closes else 0
+    if held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
+        yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
+
+
+def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
+    """Yield the moves that look like splits. Where the splits are known, a fall by half is just a crash."""
     moves = market.prices[1:] / market.prices[:-1]
-    ratios = np.maximum(moves, 1 / moves)
-    is_large = ratios > (1 + SPLIT_TOLERANCE if closes else LARGEST_USUAL_MOVE)
-    at, ratios = market.at[1:][is_large], ratios[is_large]
-    nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
-    jumps = at[np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE].tolist()
-    gaps = [each for each in market.noted.get("splits", ()) if market.at[0] < each]
+    ratios, are_known = np.maximum(moves, 1 / moves), "jumps" in market.noted
+    if are_known:
+        is_odd = ratios > LARGEST_CRASH
+    else:
+        nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
+        is_large = (ratios > LARGEST_USUAL_MOVE) | (closes & (moves < 1))  # no reverse split is 2 for 3
+        is_odd = is_large & np.isclose(ratios, nearest, rtol=SPLIT_TOLERANCE) & np.isfinite(ratios)
+    jumps = market.at[1:][is_odd].tolist()
+    gaps = [each for each in market.noted.get("jumps" if are_known else "splits", ()) if market.at[0] < each]
     for action in market.actions:  # it explains the gap before the next price, and a delisting all later ones
         following = market.at[market.at > action.observed_at][: None if action.action == "delisting" else 1]
         explained = range(action.observed_at, int(following.max(initial=0)) + NS_PER_DAY)
         gaps = [each for each in gaps if each not in explained]
         jumps = [each for each in jumps if each not in explained or action.action != "delisting"]
     by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
-    if by_day and (closes or market.bar_ns > NS_PER_DAY):  # weeks and months do not show whether a market closes
-        yield "split", _days(list(by_day.values()))
-    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held) if closes else 0
-    if held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
-        yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
+    if by_day:
+        yield "jump" if are_known else "split", _days(list(by_day.values()))
 
 
 @lru_cache(1)

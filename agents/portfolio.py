@@ -2,7 +2,8 @@
 
 All amounts are exact decimals. Cash always equals starting cash + realized PnL - fees - cost of open positions, to the
 last digit, because only the split of cost between the closed and the open part is ever rounded. That holds in each
-currency. The book's totals take PnL and fees at the rate of the moment at which they are booked.
+currency. The book's totals take PnL and fees at the rate of the moment at which they are booked. A position that
+was bought with exchanged cash has its cost in the book's currency, so its PnL includes the move of the rate.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from quorum.agents.common.position import OpenTrade, Position, change_position
 from quorum.agents.common.rates import converted
 from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.state.agent import Agent
-from quorum.agents.state.portfolio import Accounts, Balance, PortfolioState
+from quorum.agents.state.portfolio import Accounts, Balance, PortfolioState, Purchase
 from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
@@ -104,20 +105,33 @@ class Portfolio(Agent[PortfolioState]):
         notional = multiply(multiply(change, event.price), self.book.instruments[i].multiplier)
         return notional, change_position(state.positions[i], change, notional)
 
-    def _pay_abroad(self, currency: str, event: Event, paid: Decimal, realised: Decimal, fee: Decimal) -> Decimal:
-        """Book amounts in a foreign currency, and return their rate. A fill in one of its pairs is the newest rate."""
-        state, rates = self.state, self.view.rates
-        prices = {index: self.view.price(index) for index, _ in rates.legs[currency]}
-        if type(event) is OrderFilled:
-            prices[self.index_of[event.key]] = float(event.price)
-        rate, before = rates.of(currency, prices), state.balances[currency]
-        after = state.balances[currency] = Balance(
-            cash=subtract(subtract(before.cash, paid), fee),
-            earned=add(before.earned, subtract(realised, fee)),
-            booked=add(before.booked, subtract(converted(realised, rate), converted(fee, rate))),
-        )
+    def _rate(self, currency: str, event: Event) -> Decimal:
+        """Return the rate of a booking. A fill states its own, because the book may learn of it a bar later."""
+        stated = event.rate if type(event) is OrderFilled else None
+        return plain(stated or self.view.rates.of(currency, self.view.market.prices))
+
+    def _pay_abroad(self, currency: str, paid: Decimal, earned: Decimal, booked: Decimal) -> None:
+        """Pay from a foreign balance. Of that, `earned` is PnL less fees, worth `booked` in the book's currency."""
+        state, before = self.state, self.state.balances[currency]
+        cash = subtract(before.cash, paid)
+        if self.view.rates.exchanges:
+            state.cash, after = add(state.cash, booked), Balance(subtract(cash, earned))
+        else:
+            after = Balance(cash, add(before.earned, earned), add(before.booked, booked))
+        state.balances[currency] = after
         state.foreign[self._first_in[currency], 0] = float(after.cash)
-        return plain(rate)
+
+    def _exchange_cost(self, instrument: str, rate: Decimal) -> tuple[Decimal, Decimal]:
+        """Exchange cash for the change in a position's cost. Return the foreign amount, and the gain on the rate."""
+        state, i = self.state, self.index_of[instrument]
+        if i not in self.view.rates.bought_outright:
+            return ZERO, ZERO
+        position, before = state.positions[i], state.purchases.pop(instrument, Purchase())
+        after, gain = before.resized(subtract(position.cost, self.view.rates.financed(i, position)), rate)
+        if after.cost:
+            state.purchases[instrument] = after
+        state.cash = subtract(state.cash, subtract(after.paid, before.paid))
+        return subtract(after.cost, before.cost), gain
 
     def _changed(
         self,
@@ -132,8 +146,11 @@ class Portfolio(Agent[PortfolioState]):
         state, i, rate = self.state, self.index_of[event.key], None
         currency = (type(event) is FundingPaid and event.currency) or self.view.rates.foreign.get(i, "")
         if currency in state.balances:
-            rate = self._pay_abroad(currency, event, paid, realised, fee)
-            realised, fee = converted(realised, rate), converted(fee, rate)
+            rate = self._rate(currency, event)
+            bought, gain = self._exchange_cost(event.key, rate)
+            paid, earned = subtract(add(paid, fee), bought), subtract(realised, fee)
+            realised, fee = add(converted(realised, rate), gain), converted(fee, rate)
+            self._pay_abroad(currency, paid, earned, subtract(realised, fee))
         else:
             state.cash = subtract(subtract(state.cash, paid), fee)
         state.realised, state.fees = add(state.realised, realised), add(state.fees, fee)
@@ -160,6 +177,8 @@ class Portfolio(Agent[PortfolioState]):
         )
         if state.balances:
             changed = replace(changed, cash=plain(self.view.cash()), rate=rate, balances=self.view.balances())
+            if purchase := state.purchases.get(event.key):
+                changed = replace(changed, entry_rate=plain(AVERAGE.divide(purchase.paid, purchase.cost)))
         changed = self.derive(replace(changed, reason=reason) if reason else changed, event)
         state.side_before, state.trade_pnl = state.trades[i].side, state.trades[i].book(changed)
         return changed
@@ -189,6 +208,8 @@ class Portfolio(Agent[PortfolioState]):
         invested, foreign = sorted(state.invested), self.view.rates.foreign
         units = [multiply(state.positions[k].quantity, instruments[k].multiplier) for k in invested]
         cost = total([state.positions[k].cost for k in invested if k not in foreign])
+        for purchase in state.purchases.values():
+            cost = add(cost, purchase.paid)
         totals = plain(state.cash), plain(state.realised), plain(state.fees)
         rates = self.view.rates if state.balances else None
         return Accounts(

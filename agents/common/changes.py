@@ -14,10 +14,12 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.common.money import CENT, ZERO, floor_to_step, magnitude, plain, remainder, subtract
+from quorum.agents.common.rates import is_bought_outright
 from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.code import with_code_as
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
 from quorum.schemas.book.settings import bounded
+from quorum.schemas.currencies import money_of
 
 
 class Outstanding(NamedTuple):
@@ -67,6 +69,9 @@ def change_refusal(before: Book, after: Book, outstanding: Mapping[str, Outstand
             reason = _instrument_refusal(then, now.get(then.id), what)
             if not reason and _lead(before, then.id) != _lead(after, then.id):
                 reason = f"another listing's signal would take over {what}; close the position before changing routing"
+            is_foreign = not reason and then.quoted_in not in ("", money_of(before.currency))
+            if is_foreign and is_bought_outright(then, before) != is_bought_outright(then, after):
+                reason = f"swaps decide whether cash is exchanged for it, so they cannot begin or end with {what}"
             if reason:
                 return f"{then.id}: {reason}"
     is_flat = all(what == Outstanding() for what in outstanding.values())
@@ -85,6 +90,8 @@ def _money_refusal(before: Book, after: Book) -> str:
         return (
             f"currency: cash and positions are in {before.currency}; retire the book and begin one in {after.currency}"
         )
+    if before.conversions and before.foreign_cash != after.foreign_cash:
+        return f"foreign_cash: the book's balances were kept with `{before.foreign_cash}`; retire it and begin another"
     kept = _pairs(after)
     for currency, pairs in _pairs(before).items():
         if kept.get(currency) != pairs:
@@ -92,6 +99,11 @@ def _money_refusal(before: Book, after: Book) -> str:
                 f"instruments: the book's {currency} must still be converted by {' and '.join(pairs)}; keep that and"
                 f" an instrument in {currency}, with `traded: false` if you like"
             )
+    return _account_refusal(before, after)
+
+
+def _account_refusal(before: Book, after: Book) -> str:
+    """Return why the book's history would be that of another account, or an empty string."""
     if {each.testnet for each in before.accounts.values()} != {each.testnet for each in after.accounts.values()}:
         return (
             "accounts: a book cannot switch between paper and real money or a testnet; begin another under a new name"

@@ -9,9 +9,13 @@ from collections.abc import Mapping, Sequence
 from decimal import ROUND_DOWN, Context, Decimal
 
 from quorum.agents.common.frame import Floats
-from quorum.agents.common.money import COST_STEP, ONE, ZERO, divide, exact, multiply, to_step, total
+from quorum.agents.common.money import COST_STEP, ONE, ZERO, add, divide, exact, multiply, subtract, to_step, total
+from quorum.agents.common.position import Position
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.currencies import NATIONAL, money_of, pair_of
+from quorum.schemas.events.accounting import PositionChanged
 
 MAX_RATE_AGE_NS = 5 * NS_PER_DAY
 """Age, beyond one bar, from which a rate counts as missing. Daily fixings pause for five days over Easter."""
@@ -37,6 +41,14 @@ class Rates:
         for k, currency in self.foreign.items():
             for index, _ in self.legs[currency]:
                 self.converted_by.setdefault(index, []).append(k)
+        self.exchanges = book.foreign_cash == "exchange"
+        """Whether foreign profits, fees and payments are exchanged when they are booked."""
+        self.bought_outright = {k for k in self.foreign if is_bought_outright(book.instruments[k], book)}
+        """The foreign instruments whose long positions are paid for with exchanged cash."""
+
+    def financed(self, index: int, position: Position) -> Decimal:
+        """Return a foreign position's cost if no cash was exchanged for it, else 0. A short's proceeds stay abroad."""
+        return ZERO if index in self.bought_outright and position.quantity > ZERO else position.cost
 
     def currency(self, index: int) -> str:
         """Return the currency in which an instrument is paid."""
@@ -58,6 +70,32 @@ class Rates:
     def worth(self, balances: Mapping[str, Decimal], prices: LastPrices) -> Decimal:
         """Return the sum of amounts by currency."""
         return total(converted(amount, self.of(currency, prices)) for currency, amount in balances.items())
+
+
+def is_bought_outright(instrument: Instrument, book: Book) -> bool:
+    """Return whether a book exchanges cash to buy a foreign instrument.
+
+    Nobody pays the price of a contract, or of a position that swaps finance. A currency pair is itself an exchange:
+    whoever bought USD/JPY with dollars would hold nothing but dollars.
+    """
+    base, _ = pair_of(instrument.id)
+    is_pair = base in NATIONAL or base == money_of(book.currency)
+    is_on_margin = instrument.kind != "spot" or book.venue.at(instrument.id).has_swaps
+    return book.foreign_cash == "exchange" and not (is_pair or is_on_margin)
+
+
+def unrealised_pnl(held: PositionChanged, multiplier: Decimal, price: Decimal, rate: Decimal) -> Decimal:
+    """Return what an open position has gained at a price and a rate, in the book's currency."""
+    units = multiply(held.quantity, multiplier)
+    gain = converted(multiply(units, subtract(price, held.average_price)), rate)
+    return add(gain, currency_gain(held, multiplier, rate))
+
+
+def currency_gain(held: PositionChanged, multiplier: Decimal, rate: Decimal) -> Decimal:
+    """Return what a rate has added to the cash that was exchanged for an open position."""
+    if held.entry_rate is None:
+        return ZERO
+    return converted(multiply(multiply(held.quantity, multiplier), held.average_price), subtract(rate, held.entry_rate))
 
 
 def converted(amount: Decimal, rate: Decimal) -> Decimal:

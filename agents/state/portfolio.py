@@ -9,7 +9,7 @@ from functools import cached_property
 import msgspec
 import numpy as np
 
-from quorum.agents.common.money import ZERO, add, all_exact, magnitude, multiply, plain, subtract, total
+from quorum.agents.common.money import ZERO, add, all_exact, divide, magnitude, multiply, plain, subtract, total
 from quorum.agents.common.position import OpenTrade, Position
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import Timed
@@ -30,13 +30,30 @@ class Totals(msgspec.Struct, kw_only=True):
 
 
 class Balance(msgspec.Struct, frozen=True, gc=False):
-    """The account in a foreign currency. It begins empty, so a purchase borrows its price, and is never exchanged."""
+    """The account in a foreign currency. It begins empty, and holds whatever is not exchanged."""
 
     cash: Decimal = ZERO
     earned: Decimal = ZERO
-    """Realized PnL less fees, in this currency."""
+    """Realized PnL less fees that stayed in this currency."""
     booked: Decimal = ZERO
     """The same in the book's currency, each amount at the rate of its time."""
+
+
+class Purchase(msgspec.Struct, frozen=True, gc=False):
+    """The cash that was exchanged for an open position."""
+
+    cost: Decimal = ZERO
+    """In the quote currency."""
+    paid: Decimal = ZERO
+    """In the book's currency."""
+
+    def resized(self, cost: Decimal, rate: Decimal) -> tuple[Purchase, Decimal]:
+        """Return the purchase at a new cost, and what the rate has gained on the part that was sold."""
+        exchanged = converted(subtract(cost, self.cost), rate)
+        if magnitude(cost) >= magnitude(self.cost):
+            return Purchase(cost, add(self.paid, exchanged)), ZERO
+        paid = converted(cost, divide(self.paid, self.cost))
+        return Purchase(cost, paid), subtract(subtract(paid, self.paid), exchanged)
 
 
 class PortfolioState(Timed, kw_only=True):
@@ -55,6 +72,8 @@ class PortfolioState(Timed, kw_only=True):
     cash_float: float
     balances: dict[str, Balance] = {}
     """By foreign currency."""
+    purchases: dict[str, Purchase] = {}
+    """By instrument, for the foreign positions that were bought outright."""
     foreign: np.ndarray = msgspec.field(default_factory=lambda: np.zeros((0, 3)))
     """float64[instruments, 3], for the same kernels; empty with one currency. A row has the cash in the instrument's
     currency, if it is the first in it, and up to two pairs that convert it: index plus 1, negative if inverse."""
@@ -91,7 +110,7 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
     units: list[Decimal]
     """Its quantity times its multiplier."""
     cost: Decimal
-    """Of those in the book's currency, together."""
+    """Of those that were paid for in the book's currency, together."""
     rates: Rates | None = None
     """None if the book has one currency."""
     balances: tuple[tuple[str, Balance], ...] = ()

@@ -296,10 +296,11 @@ class IbVenue(Venue):
             if len(matches) > 1:
                 raise VenueError(f"IB has {len(matches)} contracts for {instrument.id}; set `expiry` or `con_id`")
             details = found[instrument.id] = matches[0][1]
-            if details.contract.secType not in SECURITIES or details.priceMagnifier > 1:
-                raise VenueError(
-                    f"{instrument.id} is quoted in cents, or is none of {', '.join(SECURITIES)}; remove it"
-                )
+            if details.contract.secType not in SECURITIES:
+                raise VenueError(f"{instrument.id} is none of {', '.join(SECURITIES)}; remove it")
+            if details.priceMagnifier > 1:
+                unit = f"1/{details.priceMagnifier} {details.contract.currency}"
+                raise VenueError(f"IB quotes {instrument.id} in {unit}, which works only on paper; remove it")
         return found
 
     @property

@@ -49,6 +49,11 @@ class _Cost(NamedTuple):
     compounds_pct: float = 0.0
     """Yearly rate at which the payments bear interest themselves."""
 
+    @property
+    def item(self) -> tuple[Overnight, str]:
+        """What tells the costs of one fill apart."""
+        return self.reason, self.currency
+
     def over(self, nights: int) -> Decimal:
         """Return the yearly cost at which one night costs as much as so many."""
         owed, daily_pct = ZERO, divide(exact(self.compounds_pct), 365)
@@ -95,8 +100,8 @@ class Carry:
 
         def payments(fill: OrderFilled) -> list[Event]:
             (old, new), nights, paid = next(changes), today - traded_at(fill, row) // NS_PER_DAY, list[Event]()
-            for reason, cost in {each.reason: each for each in (*old, *new)}.items():
-                then, now = (total(x.over(nights) for x in costs if x.reason == reason) for costs in (old, new))
+            for item, cost in {each.item: each for each in (*old, *new)}.items():
+                then, now = (total(x.over(nights) for x in costs if x.item == item) for costs in (old, new))
                 state.corrected_at = max(state.corrected_at + 1, paid_until)
                 owed = cost._replace(yearly=subtract(now, then))
                 paid += self._pay(owed, min(state.corrected_at, fill.observed_at), fill.observed_at, fill.id)
@@ -106,17 +111,27 @@ class Carry:
 
     def _stages(self, k: int, held: Holding, fills: list[OrderFilled]) -> list[list[_Cost]]:
         """Return the costs of a night before these newest fills, and after each of them."""
-        position, spent = Position(quantity=held.quantity, cost=held.cost), ZERO
-        stages = [(held, self._unmoved(k, position))]
+        rates, position = self._clearing.rates, Position(quantity=held.quantity, cost=held.cost)
+        currency = rates.currency(k)
+        cash = dict.fromkeys((rates.home, currency), ZERO)
+        stages = [(held, cash | {currency: self._unmoved(k, position)})]
         for fill in fills:
-            change = change_by(fill)
+            change, before = change_by(fill), rates.financed(k, position)
             notional = held._replace(quantity=change, price=fill.price).value
             change_position(position, change, notional)
-            spent = total((spent, notional, fill.fee))
-            stages.append((held._replace(quantity=position.quantity), subtract(self._unmoved(k, position), spent)))
-        currency = self._clearing.rates.currency(k)
-        other = subtract(self._balances()[currency], stages[-1][1]) if self._interest else ZERO
-        return [self._position_costs(k, each) + self._interest_on(currency, add(other, cash)) for each, cash in stages]
+            financed = subtract(rates.financed(k, position), before)
+            at_home, abroad = self._clearing.debits(currency, add(notional, fill.fee), financed, fill.rate)
+            cash[rates.home] = subtract(cash[rates.home], at_home)
+            cash[currency] = subtract(cash[currency], abroad)
+            bearing = cash | {currency: add(cash[currency], self._unmoved(k, position))}
+            stages.append((held._replace(quantity=position.quantity), bearing))
+        now = self._balances() if self._interest else cash
+        other = {name: subtract(now[name], amount) for name, amount in stages[-1][1].items()}
+        return [
+            self._position_costs(k, each)
+            + [cost for name in other for cost in self._interest_on(name, add(other[name], bearing[name]))]
+            for each, bearing in stages
+        ]
 
     def _position_costs(self, k: int, held: Holding) -> list[_Cost]:
         fees, currency, is_short = self._fees[k], self._clearing.rates.currency(k), held.quantity < ZERO

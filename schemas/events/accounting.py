@@ -43,6 +43,8 @@ class PositionChanged(Event, frozen=True, kw_only=True):
     """What one unit of the currency that was paid was worth in the book's; null if they are the same."""
     balances: dict[Name, Decimal] | None = None
     """Cash by currency, if the book has several. `cash` is their sum at the last rates."""
+    entry_rate: Amount | None = None
+    """Average rate at which cash was exchanged to buy the open position; null if none was."""
 
 
 class EquityMarked(Event, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ import msgspec
 from quorum.schemas.base import Event
 from quorum.schemas.fields import (
     MIN_SIZE,
+    Amount,
     DecimalChange,
     DecimalLevel,
     DecimalPrice,
@@ -182,6 +183,8 @@ class OrderFilled(Event, frozen=True, kw_only=True):
     """Set if the venue took the fee from a third currency, such as BNB. `fee` is its value in the quote currency."""
     market_price: Decimal | None = None
     """Set by the simulated exchange: the price that the order met, before slippage and rounding to a tick."""
+    rate: Amount | None = None
+    """Set by the simulated exchange if the quote currency is not the book's: what a unit of it was worth then."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""

@@ -22,6 +22,8 @@ def test_a_night_is_booked_once_and_audited(tmp_path: Path) -> None:
             rig.trade(seconds)
             rig.restart()
         changes = rig.events(PositionChanged)
-        assert [each.realised_pnl for each in changes if each.reason == "interest"] == [10]
+        (night,) = (each for each in changes if each.reason == "interest")
+        assert night.balances
+        assert night.realised_pnl == round(night.balances["BTC"] / 10_001, 8)
         assert any(each.rate for each in changes)
         rig.audit(tmp_path / "session")

@@ -18,7 +18,7 @@ from tests.replay import test_actions
 from tests.replay.derivatives.test_chains import RULE
 from tests.replay.test_currencies import SONY, YEN, in_yen, logged
 
-STOCK = {"id": "S/USD@us", "lot_size": 1}
+STOCK = {"id": "S/USD@us", "lot_size": 1, "calendar": ""}
 CONTRACT = STOCK | {"kind": "perpetual"}
 DAYS = dates("2024-01-01", 11)
 ROUND_TRIP = "LONG if bar.time < 1704300000 else FLAT"
@@ -154,7 +154,7 @@ def test_no_night_after_the_last_price_is_paid(tmp_path: Path, minutes: int) -> 
 
 def test_each_currency_has_its_own_interest(tmp_path: Path) -> None:
     venue = {"interest": {"USD": {"credit_pct": 3.65}, "JPY": {"debit_pct": 0.365}}}
-    summary = summary_of(in_yen(tmp_path, [100] * 3, [1000] * 3, venue=venue))
+    summary = summary_of(in_yen(tmp_path, [100] * 3, [1000] * 3, venue=venue, foreign_cash="borrow"))
     assert logged(tmp_path, "portfolio", PositionChanged)[-1].balances == {"JPY": -10_000_100, "USD": 100_010}
     assert (summary["end_equity"], "loan" in str(summary["caveats"])) == (100_009, False)
 
@@ -173,7 +173,7 @@ def test_a_foreign_short_pays_its_dividend_in_yen_and_the_same_fee_after_a_split
     changes = logged(tmp_path, "portfolio", PositionChanged)
     assert [each.realised_pnl for each in changes if each.reason == "dividend"] == [-10_000]
     assert [each.amount for each in logged(tmp_path, "journal", FundingPaid)] == [1000, 1000, 900]
-    assert (summary["end_equity"], changes[-1].balances["USD"]) == (100_000 - 29, 100_000)
+    assert (summary["end_equity"], changes[-1].balances["USD"]) == (100_000 - 29, 90_000 - 29)
     assert "'dividends_received': -10000.0" in str(summary)
 
 

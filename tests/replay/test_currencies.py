@@ -11,8 +11,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from quorum.agents.common.changes import _money_refusal
+from quorum.agents.common.changes import Outstanding, _money_refusal, change_refusal
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import BookError
@@ -24,7 +25,8 @@ from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 DAYS = dates("2024-01-01", 20)
-YEN, SONY = {"id": "USD/JPY@fx", "traded": False}, {"id": "SONY@x", "currency": "JPY", "lot_size": 1}
+YEN = {"id": "USD/JPY@fx", "traded": False, "calendar": ""}
+SONY = {"id": "SONY@x", "currency": "JPY", "lot_size": 1, "calendar": ""}
 
 
 def logged(folder: Path, topic: str, kind: Any) -> list[Any]:
@@ -46,12 +48,12 @@ def test_a_pair_converts_its_own_profit(tmp_path: Path, pair: str, price: int, q
     assert summary["end_equity"] == pytest.approx(100_000 + profit, abs=0.005)
 
 
-def test_limits_and_fees_are_converted_and_a_profit_stays_in_its_currency(tmp_path: Path) -> None:
+def test_limits_and_fees_are_converted_and_a_profit_on_a_loan_stays_in_its_currency(tmp_path: Path) -> None:
     terms: dict[str, Any] = {"risk": {"max_order_notional": 10_000}, "venue": {"taker_bps": 10}}
     book = in_yen(
         tmp_path, [100] * 4 + [200], [1000, 1000, 2000, 2000, 2000], "LONG if bar.close == 1000 else FLAT", **terms
     )
-    assert summary_of(book)["end_equity"] == 100_000 + 997_000 / 200
+    assert summary_of(book, "--set", "foreign_cash=borrow")["end_equity"] == 100_000 + 997_000 / 200
     bought, sold = logged(tmp_path, "portfolio", PositionChanged)
     assert (bought.quantity, bought.fee, sold.fee, sold.realised_pnl) == (1000, 10, 20, 10_000)
     assert sold.balances == {"JPY": 997_000, "USD": 100_000}
@@ -63,7 +65,7 @@ def test_limits_and_fees_are_converted_and_a_profit_stays_in_its_currency(tmp_pa
 
 def test_a_rate_alone_trips_a_breaker(tmp_path: Path) -> None:
     summary_of(in_yen(tmp_path, [100] * 4 + [200] * 2, [1000] * 2 + [2000] * 4, breakers={"max_drawdown_pct": 20}))
-    assert logged(tmp_path, "risk-decisions", BreakerTripped)[0].value == pytest.approx(25)
+    assert logged(tmp_path, "risk-decisions", BreakerTripped)[0].value == pytest.approx(50)
 
 
 def test_a_rate_alone_liquidates_a_losing_contract(tmp_path: Path) -> None:
@@ -91,6 +93,10 @@ def test_an_old_rate_opens_nothing_and_is_said(tmp_path: Path) -> None:
 def test_a_running_book_keeps_its_rates_and_a_real_account_has_one_currency() -> None:
     book = parse_book({"name": "b", "instruments": [YEN, SONY]})
     assert "converted by USD/JPY@fx" in _money_refusal(book, parse_book({"name": "b", "instruments": [{"id": "A@x"}]}))
+    assert _money_refusal(book, replace(book, foreign_cash="borrow")).startswith("foreign_cash:")
+    with_swaps = replace(book, venue=replace(book.venue, swap_long_pct=-1))
+    assert "swaps" in change_refusal(book, with_swaps, {"SONY@x": Outstanding(orders=1)}, book.cash)
+    assert not change_refusal(book, with_swaps, {}, book.cash)
     limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss", "max_orders_per_day"), 1)
     with pytest.raises(BookError, match="a real account converts nothing"):
         parse_book({"name": "b", "instruments": [YEN, SONY], "accounts": {"x": {"kind": "ccxt", **limits}}})
@@ -126,13 +132,13 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
     weights = f"@portfolio(every='bar')\ndef weights(day):\n    return {{'SPY@x': 0.9975 * {steps}.get(day.day, 0)}}\n"
     terms: dict[str, Any] = {
         "instruments": [
-            {"id": "EURUSD@x", "traded": False},
-            {"id": "SPY@x", "currency": "USD", "lot_size": 1, "tick_size": 0.0001},
+            {"id": "EURUSD@x", "traded": False, "calendar": ""},
+            {"id": "SPY@x", "currency": "USD", "lot_size": 1, "tick_size": 0.0001, "calendar": ""},
         ],
         "risk": {"max_position_pct": 200, "max_exposure_pct": 200},
         "venue": {"fee_per_share": 0.005, "min_fee": 1},
     }
-    book = write_book(tmp_path, [], currency="EUR", **terms)
+    book = write_book(tmp_path, [], currency="EUR", foreign_cash="borrow", **terms)
     (tmp_path / "rule.py").write_text(f"from quorum import portfolio\n{weights}")
     summary = summary_of(book)
     last = logged(tmp_path, "portfolio", PositionChanged)[-1]
@@ -163,7 +169,12 @@ def test_twelve_years_of_real_rates_agree_with_a_plain_cash_book(
         for day, prices in bars.items():
             closes[day][pair] = prices[3]
     instruments = [{"id": f"{pair}@fx", "tick_size": 0.00001, "lot_size": 1} for pair in pairs.split()]
-    terms: dict[str, Any] = {"currency": home, "risk": {"order_pct": 25}, "venue": {"taker_bps": 1}}
+    terms: dict[str, Any] = {
+        "currency": home,
+        "foreign_cash": "borrow",
+        "risk": {"order_pct": 25},
+        "venue": {"taker_bps": 1},
+    }
     summary_of(write_book(tmp_path, [], "LONG if up > 0 else SHORT", "up=roc(40)", instruments=instruments, **terms))
     fills, marks = logged(tmp_path, "journal", OrderFilled), logged(tmp_path, "portfolio", EquityMarked)
     cash, held, last, worst = (
@@ -195,7 +206,7 @@ def test_a_return_counts_each_entry_at_its_own_rate(tmp_path: Path) -> None:
     import_bars(tmp_path, "SONY@x", DAYS, [1000] * 2 + [1001] * 2 + [1100] * 2)
     summary_of(write_book(tmp_path, [], wants, instruments=[YEN, SONY], risk={"order_quantity": 100}))
     (trip,) = csv.DictReader((tmp_path / "run" / "round_trips.csv").read_text().splitlines())
-    assert float(trip["return_pct"]) == pytest.approx(100 * 199 / (500 + 1001))
+    assert float(trip["return_pct"]) == pytest.approx(100 * (2200 - 500 - 1001) / (500 + 1001))
 
 
 def test_the_equity_of_a_fill_has_the_same_interest_whichever_instrument_is_first(tmp_path: Path) -> None:

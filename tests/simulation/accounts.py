@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from decimal import Decimal
+from itertools import product
 from typing import NamedTuple
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
@@ -13,6 +14,7 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 
 ZERO = Decimal(0)
 MARKET = (BarClosed, TradeTicked, QuoteTicked)
+PAIRS = {"EUR/USD@x": 1.1, "USD/CHF@x": 0.9, "EUR/GBP@x": 0.8}
 RATES: dict[str, Callable[[Mapping[str, Decimal]], Decimal]] = {
     "EUR": lambda price: price["EUR/USD@x"],
     "CHF": lambda price: 1 / price["USD/CHF@x"],
@@ -58,13 +60,22 @@ class Accounts:
         self.foreign = dict.fromkeys(RATES, ZERO)
         """Cash in other currencies than the dollar."""
         self.converted = ZERO
-        """Sum of the sizes of all PnL and fees that were converted."""
+        """Sum of the sizes of all amounts that were converted."""
+        self._exchanges = book.foreign_cash == "exchange"
+        spot = (each.id for each in book.instruments if each.kind == "spot" and each.id not in PAIRS)
+        self._stocks = [name for name in spot if not book.venue.at(name).has_swaps]
+        self._bought: dict[str, tuple[Decimal, Decimal]] = {}
+        """Cost and average rate of what was bought with exchanged cash."""
+        self._recent: dict[str, list[Decimal]] = {}
+        """The last prices of each pair, newest first."""
 
     def reprice(self, event: Event) -> None:
         """Take a market event's price, unless it is a bar so late that trades have completed that bar or a later one.
 
         Trades make bars once the feed of bars has been silent for two bars and a minute.
         """
+        if event.key in PAIRS:
+            self._recent[event.key] = [price_of(event) or ZERO, *self._recent.get(event.key, [])[:15]]
         at, length = event.occurred_at, self._bar_ns
         complete, forming = self._bar_ends.get(event.key, (0, 0))
         if isinstance(event, BarClosed) and event.interval_ns == length:
@@ -90,26 +101,50 @@ class Accounts:
         return (cash + self.exposure() + self.converted + 1000) * Decimal("1e-11") if self.currency else ZERO
 
     def _book(self, name: str, paid: Decimal, realised: Decimal, fee: Decimal, rate: Decimal) -> Decimal:
+        realised *= rate
         if (currency := self.currency.get(name, name)) in RATES:
             self.foreign[currency] -= paid + fee
-            self.converted += (abs(realised) + abs(fee)) * rate
+            self.converted += abs(realised) + abs(fee) * rate
+            if self._exchanges:
+                realised += self._exchange(name, currency, rate)
         else:
             self.cash -= paid + fee
-        self.realised += realised * rate
+        self.realised += realised
         self.fees += fee * rate
-        return realised * rate
+        return realised
+
+    def _exchange(self, name: str, currency: str, rate: Decimal) -> Decimal:
+        """Exchange all of a balance but what finances positions. Return what the rate has gained on shares sold."""
+        owned = {each: self.cost[each] for each in self._stocks if self.quantity[each] > 0}
+        kept = -sum(cost for each, cost in self.cost.items() if self.currency[each] == currency and each not in owned)
+        dollars = (self.foreign[currency] - kept) * rate
+        self.cash, self.foreign[currency] = self.cash + dollars, Decimal(kept)
+        self.converted += abs(dollars) + 100
+        (before, then), cost = self._bought.get(name, (ZERO, ZERO)), owned.get(name, ZERO)
+        self._bought[name] = cost, (before * then + (cost - before) * rate) / cost if cost > before else then
+        return max(before - cost, ZERO) * (rate - then)
+
+    def is_recent_rate(self, fill: OrderFilled) -> bool:
+        """Return whether recent prices give the rate that a fill states. A fill in dollars must state none."""
+        if self.currency.get(fill.key) not in RATES:
+            return fill.rate is None
+        recent = {name: [fill.price] if name == fill.key else prices for name, prices in self._recent.items()}
+        rates = (self.rate(fill.key, dict(zip(recent, each, strict=True))) for each in product(*recent.values()))
+        return any(abs((fill.rate or ZERO) / rate - 1) < Decimal("1e-11") for rate in rates)
 
     def fill(self, instrument: str, fill: OrderFilled) -> Decimal:
         """Apply a fill and return its realised PnL before the fee."""
         signed = fill.quantity if fill.side == "buy" else -fill.quantity
-        return self.trade(instrument, signed, fill.price, fill.fee)
+        return self.trade(instrument, signed, fill.price, fill.fee, fill.rate)
 
     def fund(self, paid: FundingPaid) -> Decimal:
         """Apply a payment and return its realised PnL."""
         name = paid.currency or paid.key
         return self._book(name, paid.amount, -paid.amount, ZERO, self.rate(name))
 
-    def trade(self, instrument: str, signed: Decimal, price: Decimal, fee: Decimal = ZERO) -> Decimal:
+    def trade(
+        self, instrument: str, signed: Decimal, price: Decimal, fee: Decimal = ZERO, rate: Decimal | None = None
+    ) -> Decimal:
         """Apply a fill or an adjustment and return its realised PnL before the fee."""
         held, cost = self.quantity[instrument], self.cost[instrument]
         worth = signed * price * self.units[instrument]
@@ -123,7 +158,7 @@ class Accounts:
             cost += worth
         self.quantity[instrument] = held + signed
         self.cost[instrument] = cost if held + signed else ZERO
-        return self._book(instrument, worth, realised, fee, self.rate(instrument, self.price | {instrument: price}))
+        return self._book(instrument, worth, realised, fee, rate or self.rate(instrument))
 
     def worth(self, instrument: str) -> Decimal:
         """Return the market value of a position at the last price; negative for a short position."""

@@ -326,6 +326,8 @@ class Checker:
         order.fills.append(fill)
         order.filled += fill.quantity
         self._fills += 1
+        if not self.accounts.is_recent_rate(fill):
+            self._report("rate", fill, name, f"no recent prices give the rate {fill.rate}")
         if name in self._delisted:
             self._report("delisted", fill, name, "an order filled after the delisting")
         if order.filled > order.request.quantity or fill.side != order.request.side:

@@ -15,10 +15,8 @@ from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.costs import Interest
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
-from tests.simulation.accounts import Violation
+from tests.simulation.accounts import PAIRS, Violation
 from tests.simulation.hostile import START, Row, Run, Scenario, Walk, _rows, frame_of
-
-PAIRS = {"EUR/USD@x": 1.1, "USD/CHF@x": 0.9, "EUR/GBP@x": 0.8}
 
 
 def rows_of(scenario: Scenario) -> list[Row]:
@@ -40,7 +38,10 @@ def with_currencies(scenario: Scenario) -> Scenario:
         ]
         instruments.append(Instrument(id=name, tick_size=Decimal("0.00001"), traded=random.random() < 0.3))
     frame = frame_of(rows, tuple(each.id for each in instruments))
-    return scenario._replace(book=replace(book, instruments=tuple(instruments)), frame=frame)
+    book = replace(
+        book, instruments=tuple(instruments), foreign_cash="borrow" if scenario.seed % 3 == 2 else "exchange"
+    )
+    return scenario._replace(book=book, frame=frame)
 
 
 def with_costs(scenario: Scenario) -> Scenario:

@@ -16,7 +16,9 @@ from quorum.streams.paper.account import Offsets, Order, PaperBook
 from tests.reports.timeline.truth import assert_equal
 from tests.simulation import hostile
 from tests.simulation.accounts import MARKET
+from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS
+from tests.simulation.money import with_currencies
 from tests.streams.papers import LiveOrder, progress_of
 from tests.tiers import sampled
 
@@ -31,6 +33,14 @@ def test_no_rate_or_cost_breaks_an_invariant(seed: int) -> None:
     for event in finished.events:
         check(event)
     assert not [each for each in finished.events if "do not add up" in getattr(each, "text", "")]
+
+
+@pytest.mark.parametrize("seed", [0, 16, 21])
+def test_exchanged_cash_breaks_no_invariant(seed: int) -> None:
+    """Most scenarios with costs have swaps, with which no cash is exchanged for a position."""
+    finished = hostile.run(with_currencies(hostile.scenario_of(seed)))
+    assert violations(finished.scenario.book, finished.events) == []
+    assert any(getattr(each, "entry_rate", None) for each in finished.events)
 
 
 @pytest.mark.parametrize("seed", sampled(range(8), 3))

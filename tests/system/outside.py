@@ -27,7 +27,7 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import FAULTS, Call, Faults
-from tests.simulation.money import PAIRS
+from tests.simulation.accounts import PAIRS
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import Kernel, ViolationError
 from tests.system.plan import BTC, STOCK, Plan

@@ -20,8 +20,8 @@ from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.venue import Market
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.live import ROLES
+from tests.simulation.accounts import PAIRS
 from tests.simulation.ladders import with_rule
-from tests.simulation.money import PAIRS
 from tests.strategies.portfolios import portfolio_file
 
 BTC, ETH = "BTC/USDT@test", "ETH/USDT@test"

@@ -92,4 +92,6 @@ def is_conserved(view: View) -> bool:
 
 
 def _cost(view: View, k: int, currency: str | None) -> Decimal:
+    if purchase := view.portfolio.purchases.get(view.instruments[k]):
+        return ZERO if currency else purchase.paid
     return view.portfolio.positions[k].cost if view.rates.foreign.get(k) == currency else ZERO

@@ -180,9 +180,9 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
 
     Each instrument is bought at its first price with one taker fee, and its share stays in cash until then. Its value
     is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, a
-    foreign currency is borrowed, so its rate acts on the gain only. Of a dated universe, only the first members are
-    bought: later ones joined because they had risen. One without any price in the run, such as a ticker's former
-    owner, gets no share. A chain of futures gets one share, which rolls without a fee.
+    rate acts on the whole of what is bought with exchanged cash, and otherwise on the gain only. Of a dated universe,
+    only the first members are bought: later ones joined because they had risen. One without any price in the run, such
+    as a ticker's former owner, gets no share. A chain of futures gets one share, which rolls without a fee.
     """
     cash = float(book.cash)
     start = max([*times[:1].tolist(), min(each.member_times[0] for each in book.instruments if each.traded) * NS_PER_S])
@@ -204,10 +204,11 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
             searched, index = at, np.searchsorted(at, times, side="right") - 1
         fee = book.venue.at(instrument.id).in_bps(instrument, price[0], 1) / 1e4
         held = share / (1 + fee) * price[np.maximum(index, 0)] / price[0]
+        at_home = 0.0 if k in rates.bought_outright else share
         for place, is_inverse in rates.legs.get(rates.currency(k), ()):
             rate_at, rate = prices.get(book.instruments[place].id, (at[:1], np.ones(1)))
             known = rate[np.maximum(rate_at.searchsorted(np.append(at[0], times), "right") - 1, 0)]
-            held = share + (held - share) * (known[0] / known[1:] if is_inverse else known[1:] / known[0])
+            held = at_home + (held - at_home) * (known[0] / known[1:] if is_inverse else known[1:] / known[0])
         worth += np.where(index >= 0, held, share)
     worth[:1] = cash
     return worth

@@ -21,7 +21,7 @@ from quorum.agents.common.actions import DELISTED, in_new_shares, per_new_share,
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import ONE, ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
-from quorum.agents.common.rates import Rates
+from quorum.agents.common.rates import Rates, currency_gain
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.reports.explain.evidence import Reason
@@ -152,7 +152,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
     quantity: Decimal = ZERO
     """Largest quantity held."""
     gross: Decimal = ZERO
-    """Realized result of the prices and the dividends, before fees and funding."""
+    """Realized result of prices, exchange rates and dividends, before fees and funding."""
     fees: Decimal = ZERO
     funding: Decimal = ZERO
     """Funding, swaps and fees for borrowing; negative if more was received."""
@@ -298,6 +298,8 @@ class Trading:
         self._currency = {self._names[k]: currency for k, currency in self._rates.foreign.items()}
         self._earned: dict[str, Decimal] = defaultdict(Decimal)
         """Realized PnL less fees in each foreign currency, and in the book's the negative of what that counted as."""
+        self.currency_gains = ZERO
+        """The part of the realized PnL that rates have added to the cash that was exchanged for positions."""
         self.traded_notional = self.fees = self.funding = self._interest = ZERO
         self.fills = self.maker_fills = 0
         self.stop_fills: Counter[str] = Counter()
@@ -365,14 +367,17 @@ class Trading:
 
     def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
         """Add a booking."""
-        if position.rate:
+        if position.rate and not self._rates.exchanges:
             currency = (isinstance(event, FundingPaid) and event.currency) or self._currency[position.instrument]
             self._earned[currency] += (position.realised_pnl - position.fee) / position.rate
             self._earned[self._rates.home] -= position.realised_pnl - position.fee
         if position.reason == "interest":
             self._interest += position.realised_pnl
-        else:
-            self._add_to_trip(event, position, reason)
+            return
+        if position.rate and (before := self.positions.get(name := position.instrument)):
+            then, now = (currency_gain(each, self.multiplier[name], position.rate) for each in (before, position))
+            self.currency_gains += then - now
+        self._add_to_trip(event, position, reason)
 
     def _add_to_trip(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
         """The fee of a fill that reverses a position belongs to the round trip that it ends."""

@@ -17,6 +17,7 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
+from quorum.agents.common.rates import currency_gain, unrealised_pnl
 from quorum.agents.common.snapshot import NEVER
 from quorum.reports.cent_rounding import in_cents
 from quorum.reports.measures.curves import total_return
@@ -102,11 +103,9 @@ class Parts:
 
 def unrealised(results: Results, trip: RoundTrip) -> Decimal:
     """Return the result of an open round trip's position at the last price."""
-    held = results.trading.positions[trip.instrument]
-    gain = (
-        held.quantity * (_last_price(results, trip) - held.average_price) * results.trading.multiplier[trip.instrument]
-    )
-    return gain * results.trading.rate(trip.instrument, results.prices, NEVER)
+    trading, name = results.trading, trip.instrument
+    rate = trading.rate(name, results.prices, NEVER)
+    return unrealised_pnl(trading.positions[name], trading.multiplier[name], _last_price(results, trip), rate)
 
 
 def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[Part]:
@@ -220,6 +219,12 @@ class _Sources:
             "delay": trading.shortfall + slippage.paid,
             "funding": -trading.funding,
         }
+        on_rates = trading.currency_gains + total(
+            currency_gain(held, trading.multiplier[name], trading.rate(name, self._results.prices, NEVER))
+            for name, held in trading.positions.items()
+        )
+        if on_rates:
+            costs["exchange rates"] = on_rates
         return {
             "market": size * expected,
             "timing": size * (self._returned - expected),

@@ -15,7 +15,7 @@ from quorum.agents.common.changes import permitted, surviving
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
 from quorum.agents.common.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
-from quorum.agents.common.rates import Rates, converted
+from quorum.agents.common.rates import Rates, converted, unrealised_pnl
 from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import Projection
@@ -213,7 +213,8 @@ class Valuation:
     def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentState:
         price, priced_at = self._price(name, seq), self._market.priced_at(name, seq)
         held, signal = self._projection.positions.get(name), self._signals.get(name)
-        gain = multiply(self._units(name), subtract(exact(price), held.average_price)) if held and price else None
+        rate = self._rate(name, seq)
+        gain = plain(unrealised_pnl(held, self._multipliers[name], exact(price), rate)) if held and price else None
         return InstrumentState(
             instrument=name,
             price=price,
@@ -221,8 +222,8 @@ class Valuation:
             stale_from=0 if priced_at is None else clock.after(priced_at, max_age_ns + 1),
             quantity=held.quantity if held else ZERO,
             average_price=held.average_price if held else None,
-            unrealised_pnl=None if gain is None else plain(converted(gain, self._rate(name, seq))),
-            rate=plain(self._rate(name, seq)),
+            unrealised_pnl=gain,
+            rate=plain(rate),
             position_event=held.id if held else "",
             is_delisted=name in self._actions and self._actions[name].action == "delisting",
             last_vote=self._votes.get(PORTFOLIO if self.book.votes_on_weights else name),

@@ -145,7 +145,9 @@ class Observer:
         count, tone = desk.view.tone(instrument, now)
         news = "\n".join(" ".join(part.text.split()) for part in self._voting.view.text_parts(instrument, now))
         held, rate = portfolio.exposures.item(0) * desk.view.price(0), float(desk.view.rate(0))
-        amounts = rate * held, rate * (held - float(portfolio.positions[0].cost)), rate * held + float(desk.view.cash())
+        purchase = portfolio.purchases.get(instrument)
+        cost = float(purchase.paid) if purchase else rate * float(portfolio.positions[0].cost)
+        amounts = rate * held, rate * held - cost, rate * held + float(desk.view.cash())
         return {
             "candles": candles,
             "sentiment": np.array((tone, count)),

@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.faults import Faults
-from quorum.testkit.venue.tws import Gateway
+from quorum.testkit.venue.tws import TYPES, Gateway
 from tests.connectors.venues.rig import FUTURE, STOCK, Rig, engine_of, ib_rig
 from tests.executor.world import World
 
@@ -235,3 +235,16 @@ def test_a_stop_that_turns_inactive_raises_one_alert_and_gets_no_twin(rig: Rig) 
         world.run(60, 3)
     assert [(each.about, each.halts) for each in world.written(DifferenceFound)] == [("stop", False)]
     assert len(rig.engine.orders) == 2
+
+
+def test_a_contract_in_pence_is_refused(rig: Rig) -> None:
+    listed = rig.dialect._details
+
+    def in_pence(*given: object) -> list[list[object]]:
+        details, end = listed(*given)
+        details[details.index(",".join(TYPES)) + 2] = 100  # the price magnifier
+        return [details, end]
+
+    rig.dialect._routes["9"] = "public", in_pence
+    with pytest.raises(VenueError, match="1/100"):
+        rig.venue.markets()

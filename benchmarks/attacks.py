@@ -11,7 +11,6 @@ Needs the recordings in $QUORUM_DATA.
 from __future__ import annotations
 
 import argparse
-import json
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -26,6 +25,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, Literal, NamedTuple
 from unittest.mock import patch
 
+import orjson
 from rich.console import Console
 from rich.table import Table
 
@@ -364,7 +364,7 @@ def show(figures: dict[str, Any]) -> None:
         table.add_row(f"beyond: {kind}", *(str(figures["moved"][level][kind]) for level in LEVELS))
     console.print(table)
     for name, month in figures["months"].items():
-        console.print(f"{name}: {json.dumps(month)}", soft_wrap=True, highlight=False)
+        console.print(f"{name}: {orjson.dumps(month).decode()}", soft_wrap=True, highlight=False)
 
 
 def main() -> int:
@@ -383,7 +383,7 @@ def main() -> int:
     show(figures)
     print(f"seed {arguments.seed}, {time.perf_counter() - began:.0f} s")
     if arguments.json is not None:
-        arguments.json.write_text(json.dumps(figures, indent=2), encoding="utf-8")
+        arguments.json.write_bytes(orjson.dumps(figures, option=orjson.OPT_INDENT_2))
     total = sum(figures["moved"]["all defences"][kind] for kind in KINDS)
     unchanged = all(month["same_orders"] for name, month in figures["months"].items() if name.endswith("all defences"))
     return int(total > 0 or not unchanged)

@@ -9,7 +9,6 @@ size depend on all levels before it. Each order is alone in the market, and ends
 from __future__ import annotations
 
 import argparse
-import json
 import subprocess
 import sys
 from collections import Counter
@@ -20,6 +19,7 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 import numpy as np
+import orjson
 
 from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import QUOTE, TRADE, Frame
@@ -133,10 +133,10 @@ def main() -> None:
         list(import_files([RECORDING], archive, Settings(instrument=COIN, depth=100)))
         frame = Frame.joined(open_archive(archive, BOOK).frames(), (COIN,))
         orders = list(orders_of(frame))
-        file.write_text(json.dumps([each for _, *both in orders for each in both]))
+        file.write_bytes(orjson.dumps([tuple(each) for _, *both in orders for each in both]))
         command = peer, HERE / "peers/depth_hftbacktest.py", RECORDING, file
         subprocess.run(command, check=True, stdout=sys.stderr)  # noqa: S603
-        results = [Result(*each) for each in json.loads(file.read_text())]
+        results = [Result(*each) for each in orjson.loads(file.read_bytes())]
     counts = Counter[tuple[str, str]]()
     for (name, sent, _), theirs, later in zip(orders, results[::2], results[1::2], strict=True):
         why = reason(frame, sent, fills := fills_of(frame, sent), theirs, later)

@@ -9,7 +9,6 @@ pass an audit. Exits with status 1 if a role has ended, crashed or restarted, or
 from __future__ import annotations
 
 import argparse
-import json
 import shutil
 import subprocess
 import sys
@@ -23,6 +22,7 @@ from tempfile import mkdtemp
 from typing import Any
 
 import msgspec
+import orjson
 import yaml
 from msgspec.structs import replace
 
@@ -232,7 +232,7 @@ class Fuzzing(VenueSession):
             AlertRaised, text, "fuzz", 0, book=CALM, at=time.time_ns(), severity="critical", text=text
         )
         self.send_unchanged(alert)
-        self._until("an alert is delivered", lambda: text in json.dumps(self._receiver.bodies("/hook")))
+        self._until("an alert is delivered", lambda: text.encode() in orjson.dumps(self._receiver.bodies("/hook")))
 
     def _operate(self) -> None:
         """Run the commands that read topics, with a position open for the kill switch."""

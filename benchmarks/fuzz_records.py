@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import json
+import json  # the bytes that a seed gives depend on its exact spaces and escapes
 import time
 from collections.abc import Sequence
 from hashlib import sha256

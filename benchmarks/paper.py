@@ -9,7 +9,6 @@ python -m benchmarks.paper latency    # from tick to order
 from __future__ import annotations
 
 import argparse
-import json
 import multiprocessing
 import os
 import re
@@ -34,6 +33,7 @@ from unittest.mock import patch
 from urllib.request import Request, urlopen
 
 import numpy as np
+import orjson
 
 from benchmarks.live_load import FLIP_HZ, FLIPS, book_file, flip, tick
 from quorum.cli.main import run
@@ -101,7 +101,7 @@ def wait_for(what: str, is_done: Callable[[], object]) -> None:
 
 def written(path: Path, **settings: object) -> str:
     """Write settings as JSON, which is YAML too, and return the path."""
-    path.write_text(json.dumps(settings))
+    path.write_bytes(orjson.dumps(settings))
     return str(path)
 
 
@@ -146,11 +146,11 @@ class Client:
     def ask(self, path: str, body: object = None) -> Any:  # noqa: ANN401 - JSON
         """Return the answer, or None after any failure."""
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
-        data = json.dumps(body).encode() if body else None
+        data = orjson.dumps(body) if body else None
         with suppress(OSError, HTTPException):
             request = Request(f"http://127.0.0.1:{self.port}/api/v1/{path}", data, headers)
             with urlopen(request, timeout=30) as answer:  # noqa: S310 - a local address
-                return json.load(answer)
+                return orjson.loads(answer.read())
         return None
 
     def account(self) -> Any:  # noqa: ANN401 - JSON
@@ -291,7 +291,7 @@ def kill_book(folder: Path, seed: int, count: int, totals: Counter[str]) -> list
         log = EmbeddedLog.of(NAME)
         stack.enter_context(closing(log.store))
         journal, orders = (
-            [json.loads(row.value) for rows in log.store.pages({topic: 0}) for row in rows]
+            [orjson.loads(row.value) for rows in log.store.pages({topic: 0}) for row in rows]
             for topic in (JOURNAL, ORDERS)
         )
         export(log, NAME, folder / f"run-{seed}")

@@ -6,11 +6,12 @@ the stake, as in freqtrade's own test. The names of exits are not compared. Fail
 
 from __future__ import annotations
 
-import json
 import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+
+import orjson
 
 from benchmarks.ports import COIN, DAY, HOUR, Fill, Port, import_files, original, replayed
 
@@ -79,7 +80,7 @@ def outcome(row: dict[str, Any], fills: list[Fill]) -> tuple[list[tuple[int, int
 def main() -> None:
     """Print the rows that differ, and why."""
     table, reasons = original("scenarios", "table"), {row: why for rows, why in KNOWN.items() for row in rows}
-    rows, different = json.loads((table / "table.json").read_text("utf-8")), set()
+    rows, different = orjson.loads((table / "table.json").read_bytes()), set()
     with TemporaryDirectory() as folder:
         import_files(table.glob("T*.csv"), archive := Path(folder, "archive"))
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -10,8 +9,10 @@ from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
+import orjson
+
 Json = dict[str, Any]
-VOTE = json.dumps({"action": "BUY", "confidence": 0.9, "reasoning": "The candles rise."})
+VOTE = orjson.dumps({"action": "BUY", "confidence": 0.9, "reasoning": "The candles rise."}).decode()
 _VALUES = {"indicator": "rsi,macd,macds,macdh,boll_ub,boll_lb,atr,vwma,close_10_ema", "name": "rsi(14)"}
 
 
@@ -47,7 +48,7 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         server, sent = self.server, self.rfile.read(int(self.headers["Content-Length"]))
-        server.requests.append(request := json.loads(sent))
+        server.requests.append(request := orjson.loads(sent))
         limit = max(request.get(name) or 0 for name in ("max_tokens", "max_completion_tokens")) or 1_000_000
         usage = {"prompt_tokens": len(sent) // 4, "completion_tokens": limit * request.get("n", 1)}
         server.tokens.append(sum(usage.values()))
@@ -61,7 +62,7 @@ class _Handler(BaseHTTPRequestHandler):
         }
         self.send_response(server.status)
         self.end_headers()
-        self.wfile.write(json.dumps(reply).encode())
+        self.wfile.write(orjson.dumps(reply))
 
 
 def _call(function: Json) -> Json:
@@ -71,7 +72,8 @@ def _call(function: Json) -> Json:
         name: schema["properties"][name].get("enum", ["2099-01-01" if "date" in name else _VALUES.get(name, "AAPL")])[0]
         for name in schema.get("required", ())
     }
-    return {"id": "1", "type": "function", "function": {"name": function["name"], "arguments": json.dumps(arguments)}}
+    call = {"name": function["name"], "arguments": orjson.dumps(arguments).decode()}
+    return {"id": "1", "type": "function", "function": call}
 
 
 @contextmanager

@@ -5,7 +5,6 @@ Run `.venv-crosscheck/bin/python deploy/calendars.py` after upgrading that libra
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from datetime import date, timedelta
 from itertools import groupby
@@ -15,6 +14,7 @@ from typing import Any
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
 import exchange_calendars  # type: ignore[import-not-found]
+import orjson
 
 from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.zones import zone_of
@@ -76,7 +76,7 @@ def main() -> None:
     files["names"] = {name: name for name in files} | exchange_calendars.aliases_to_names()
     with ZipFile(FILE, "w") as archive:
         for name, content in files.items():
-            archive.writestr(ZipInfo(f"{name}.json"), json.dumps(content, separators=(",", ":")), ZIP_DEFLATED)
+            archive.writestr(ZipInfo(f"{name}.json"), orjson.dumps(content), ZIP_DEFLATED)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,6 @@ Run `python deploy/reference.py` after changing a command, an event or a setting
 
 from __future__ import annotations
 
-import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
@@ -13,6 +12,8 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
+import msgspec
+import orjson
 from typer._click import Command, Parameter
 from typer.core import TyperOption
 
@@ -73,7 +74,9 @@ def _link(name: str) -> str:
 
 
 def _literal(value: object) -> str:
-    return f"`{value if isinstance(value, str) and value else json.dumps(value)}`"
+    if isinstance(value, str) and value:
+        return f"`{value}`"
+    return f"`{msgspec.json.format(orjson.dumps(value), indent=0).decode()}`"  # with a space after each comma
 
 
 def _bound(value: float) -> str:

@@ -1,8 +1,9 @@
 """Lets a model from `quorum models train lora` vote from Ollama or vLLM, with kind `python` (docs/training.md)."""
 
-import json
 import os
 from urllib.request import Request, urlopen
+
+import orjson
 
 from quorum.connectors.models.own.short_prompt import VOTES, chances_of, opinion_of, short_prompt
 
@@ -18,9 +19,9 @@ def vote(question):
         return {"action": "HOLD", "confidence": 0, "reasoning": "Nothing to read."}
     body = {"model": MODEL, "messages": [{"role": "user", "content": prompt}], "max_tokens": 1, "temperature": 0}
     body |= {"logprobs": True, "top_logprobs": 20}
-    request = Request(f"{URL}/chat/completions", json.dumps(body).encode(), {"Content-Type": "application/json"})  # noqa: S310
+    request = Request(f"{URL}/chat/completions", orjson.dumps(body), {"Content-Type": "application/json"})  # noqa: S310
     with urlopen(request) as reply:  # noqa: S310 - your own server
-        (token,) = json.load(reply)["choices"][0]["logprobs"]["content"]
+        (token,) = orjson.loads(reply.read())["choices"][0]["logprobs"]["content"]
     if token["token"] not in VOTES.values():
         raise ValueError("the most probable token is no vote")
     opinion = opinion_of(chances_of((each["token"], each["logprob"]) for each in token["top_logprobs"]), HORIZON_MS)

@@ -49,10 +49,16 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make te
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _frozen_heap() -> None:
-    """Hide what earlier modules left from the garbage collector, which would pause for seconds to search it."""
+def _frozen_heap() -> Iterator[None]:
+    """Hide what earlier modules left from the garbage collector, which would pause for seconds to search it.
+
+    A replay asks whether anything is frozen. Python would count it all, which takes as long as a short replay.
+    """
     gc.collect()
     gc.freeze()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(gc, "get_freeze_count", lambda: 1)
+        yield
 
 
 def pytest_configure(config: pytest.Config) -> None:

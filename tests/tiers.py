@@ -9,7 +9,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import combinations, product
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -34,6 +35,31 @@ def sized(usual: T, *, nightly: T) -> T:
 def sampled(cases: Iterable[Any], every: int) -> list[Any]:
     """Return one-value parameters of which only the first and each `every`-th run outside the nightly tier."""
     return [pytest.param(case, marks=pytest.mark.nightly if n % every else ()) for n, case in enumerate(cases)]
+
+
+def all_pairs(axes: Mapping[str, Sequence[Any]]) -> pytest.MarkDecorator:
+    """Parametrize a test so that each value meets each value of every other axis. Nightly runs all combinations.
+
+    An axis with several names, such as "ratio, shares", has tuples as its values.
+    """
+    rows = list(product(*(range(len(values)) for values in axes.values())))
+    columns = [values if "," in names else [(each,) for each in values] for names, values in axes.items()]
+    cases = [
+        [value for column, n in zip(columns, row, strict=True) for value in column[n]]
+        for row in sized(_covering(rows), nightly=rows)
+    ]
+    return pytest.mark.parametrize(", ".join(axes), cases)
+
+
+def _covering(rows: list[tuple[int, ...]]) -> list[tuple[int, ...]]:
+    """Choose the row with the most new pairs of values, until no row has any."""
+    new_pairs = {row: set(combinations(enumerate(row), 2)) for row in rows}
+    chosen = []
+    while any(new_pairs.values()):
+        best = max(rows, key=lambda row: len(new_pairs[row]))
+        chosen.append(best)
+        new_pairs = {row: pairs - new_pairs[best] for row, pairs in new_pairs.items()}
+    return sorted(chosen)
 
 
 def tier_of(item: pytest.Item) -> str:

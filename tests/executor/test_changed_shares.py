@@ -20,6 +20,7 @@ from quorum.streams.executor.live_executor import _problem_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.executor.world import Clock, World, market_of
+from tests.tiers import all_pairs
 
 D = Decimal
 AAA, BBB = "AAA/USDT@x", "BBB/USDT@x"
@@ -89,12 +90,21 @@ class Stock(World):
         return self.driver.state.inventory
 
 
-@every_broker
-@pytest.mark.parametrize("stop", ["adjusted", "replaced", "canceled"])
-@pytest.mark.parametrize("is_down", [False, True])
-@pytest.mark.parametrize(
-    ("ratio", "shares", "owners"),
-    [("4", 10, 0), ("1.5", 11, 5), ("0.1", 25, 0), ("0.1", 10, 200), ("1.05", 20, 0), ("4", -10, 0), ("0.1", -20, 0)],
+@all_pairs(
+    {
+        "broker": list(BROKERS),
+        "stop": ["adjusted", "replaced", "canceled"],
+        "is_down": [False, True],
+        "ratio, shares, owners": [
+            ("4", 10, 0),
+            ("1.5", 11, 5),
+            ("0.1", 25, 0),
+            ("0.1", 10, 200),
+            ("1.05", 20, 0),
+            ("4", -10, 0),
+            ("0.1", -20, 0),
+        ],
+    }
 )
 def test_nothing_changes_at_the_venue_and_a_kill_names_it(
     broker: str, stop: str, is_down: bool, ratio: str, shares: int, owners: int
@@ -125,18 +135,19 @@ def test_an_exit_on_the_first_new_price_waits_and_then_sells_all_the_shares(brok
     assert (case.at_venue(), case.position(), case.kill().books) == ((0, []), 0, ())
 
 
-@every_broker
-@pytest.mark.parametrize("stop", ["adjusted", "canceled"])
-@pytest.mark.parametrize("is_late", [False, True])
-@pytest.mark.parametrize(
-    ("ratio", "shares", "owners", "step", "new_shares", "trigger"),
-    [
-        ("4", 10, 0, "1", 40, "22.5"),
-        ("4", -10, 0, "1", -40, "27.5"),
-        ("0.1", 25, 7, "1", 2, "900"),
-        ("1.5", 11, 5, "1", 16, "60"),
-        ("1.05", 10, 0, "0.1", 10, "85.71"),
-    ],
+@all_pairs(
+    {
+        "broker": list(BROKERS),
+        "stop": ["adjusted", "canceled"],
+        "is_late": [False, True],
+        "ratio, shares, owners, step, new_shares, trigger": [
+            ("4", 10, 0, "1", 40, "22.5"),
+            ("4", -10, 0, "1", -40, "27.5"),
+            ("0.1", 25, 7, "1", 2, "900"),
+            ("1.5", 11, 5, "1", 16, "60"),
+            ("1.05", 10, 0, "0.1", 10, "85.71"),
+        ],
+    }
 )
 def test_a_listed_split_restates_the_stop_even_after_the_halt(
     broker: str,

@@ -13,10 +13,13 @@ from quorum.testkit.venue.faults import Fault
 from tests.agents.builders import BTC
 from tests.executor.test_duties import Case
 from tests.executor.test_without_log import assert_logged, cut_off, fill, stand_by
+from tests.tiers import all_pairs
 
 D = Decimal
-kinds = pytest.mark.parametrize("kind", ["spot", "perpetual", "margin"])
-failures = pytest.mark.parametrize("how", ["lost", "busy", "invalid"])
+KINDS = ["spot", "perpetual", "margin"]
+FAILURES = ["lost", "busy", "invalid"]
+kinds = pytest.mark.parametrize("kind", KINDS)
+failures = pytest.mark.parametrize("how", FAILURES)
 
 
 def fail(case: Case, how: str, order_type: str = "market") -> list[Placement]:
@@ -59,9 +62,7 @@ def seconds_with_stop(case: Case, seconds: int) -> int:
     return count
 
 
-@kinds
-@failures
-@pytest.mark.parametrize("restarts", [False, True])
+@all_pairs({"kind": KINDS, "how": FAILURES, "restarts": [False, True]})
 def test_a_triggered_stop_returns_with_the_price(kind: str, how: str, restarts: bool) -> None:
     case = beyond_its_stop(Case(kind))
     fail(case, how)

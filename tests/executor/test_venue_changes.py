@@ -26,7 +26,8 @@ from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement, is_protected, owned
 from tests.executor.test_duties import every_kind
-from tests.executor.world import Clock, World, market_of
+from tests.executor.world import KINDS, Clock, World, market_of
+from tests.tiers import all_pairs
 
 pytestmark = pytest.mark.slow
 
@@ -136,9 +137,7 @@ def test_a_position_below_a_new_minimum_keeps_its_stop_and_is_not_dust() -> None
     assert [case.positions(), case.written(PositionAdjusted), len(case.engine.resting)] == [[D("2.345"), 0], [], 1]
 
 
-@every_kind
-@pytest.mark.parametrize("trouble", ["delisted", "suspended", "silent"])
-@pytest.mark.parametrize("restarts", [False, True])
+@all_pairs({"kind": list(KINDS), "trouble": ["delisted", "suspended", "silent"], "restarts": [False, True]})
 def test_trouble_stays_with_its_instrument_which_can_be_written_off(kind: str, trouble: str, restarts: bool) -> None:
     case = Case(kind)
     if trouble == "silent":

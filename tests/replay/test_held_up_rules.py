@@ -42,11 +42,11 @@ def fills(folder: Path, wants: str, *ids: str, gap: int = 0, **changes: Any) -> 
         BREAKOUT,
     ],
 )
-@pytest.mark.parametrize("ids", [(FIRST, SECOND), (SECOND, FIRST)])
-def test_a_routed_rule_trades_as_at_the_cheaper_venue_alone(tmp_path: Path, wants: str, ids: tuple[str, str]) -> None:
+def test_a_routed_rule_trades_as_at_the_cheaper_venue_alone(tmp_path: Path, wants: str) -> None:
     alone = fills(tmp_path / "alone", wants, SECOND)
     assert len(alone) > 1
-    assert fills(tmp_path, wants, *ids) == alone
+    assert fills(tmp_path / "cheaper-last", wants, FIRST, SECOND) == alone
+    assert fills(tmp_path / "cheaper-first", wants, SECOND, FIRST) == alone
 
 
 def test_a_routed_rule_sees_the_bars_of_its_first_listing_and_no_others(tmp_path: Path) -> None:

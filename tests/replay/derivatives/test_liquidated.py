@@ -7,18 +7,20 @@ from pathlib import Path
 import pytest
 
 from tests.cli.markets import dates, import_text, summary_of, write_book
+from tests.tiers import all_pairs
 
 
-@pytest.mark.parametrize("latency_ms", [0, 50])
-@pytest.mark.parametrize(("mode", "names"), [("isolated", "A"), ("cross", "A"), ("cross", "AB")])
-@pytest.mark.parametrize(
-    ("wants", "crash"),
-    [
-        ("last or [Want(0.5), Want(1, limit=70)]", "100,100,65,65"),
-        ("last or [Want(0.5), Want(1, limit=90)]", "70,100,70,100"),
-        ("0.5 if bar.close == 100 else LONG", "70,100,70,100"),
-        ("0.5 if bar.close == 100 else -0.5", "70,70,50,50"),
-    ],
+@all_pairs(
+    {
+        "latency_ms": [0, 50],
+        "mode, names": [("isolated", "A"), ("cross", "A"), ("cross", "AB")],
+        "wants, crash": [
+            ("last or [Want(0.5), Want(1, limit=70)]", "100,100,65,65"),
+            ("last or [Want(0.5), Want(1, limit=90)]", "70,100,70,100"),
+            ("0.5 if bar.close == 100 else LONG", "70,100,70,100"),
+            ("0.5 if bar.close == 100 else -0.5", "70,70,50,50"),
+        ],
+    }
 )
 def test_nothing_is_opened_after_a_liquidation(
     tmp_path: Path, wants: str, crash: str, mode: str, names: str, latency_ms: int

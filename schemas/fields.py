@@ -23,7 +23,7 @@ MAX_FLOAT = 1.7976931348623157e308
 MAX_NAME_CHARS = 512
 MAX_NOTE_CHARS = 2_000
 MAX_TEXT_CHARS = 20_000
-MAX_SETTINGS_CHARS = 240_000
+MAX_SETTINGS_CHARS = 320_000
 """Maximum length of a book's settings, including its prompt."""
 MAX_INSTRUMENTS = 10_000
 """Maximum number of instruments in a book."""

@@ -15,6 +15,7 @@ from quorum.schemas.errors import BookError
 
 ALWAYS = "24/7"
 """The calendar of a market that is known never to close."""
+_ALL_HOURS: dict[str, Any] = {"sessions": ["00:00-24:00"], "days": [*WEEKDAYS]}
 
 
 def stored(name: str) -> dict[str, Any]:
@@ -55,7 +56,7 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
                 f"instruments[{i}].calendar: {name[:40]!r} is no known exchange; write its code, such as {close[0]},"
                 " or list its sessions under `calendars`"
             )
-        hours = {"sessions": ["00:00-24:00"], "days": [*WEEKDAYS]} if name == ALWAYS else stored(names()[name])
+        hours = dict(_ALL_HOURS) if name == ALWAYS else stored(names()[name])
         if isinstance(opened := own.get("special_days"), dict):
             hours["holidays"] = [day for day in hours.get("holidays", ()) if day not in opened]
         defined = defined | {name: hours | {field: _joined(hours.get(field), value) for field, value in own.items()}}

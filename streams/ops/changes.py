@@ -111,9 +111,9 @@ def change_request(book: Book, operator: str, reason: str = "") -> BookChangeReq
 
 def _settings_text(book: Book) -> str:
     settings = settings_of(book)
-    if len(settings) > MAX_SETTINGS_CHARS:
+    if (size := len(settings.encode())) > MAX_SETTINGS_CHARS:
         raise BookError(
-            f"{book.name} cannot run live: its settings have {len(settings):,} characters, and a Kafka message has room"
+            f"{book.name} cannot run live: its settings have {size:,} bytes, and a Kafka message has room"
             f" for {MAX_SETTINGS_CHARS:,}; split its {len(book.instruments):,} instruments over several books"
         )
     return settings

@@ -89,7 +89,7 @@ def test_an_entry_gets_only_the_margin_that_other_positions_and_orders_leave(*, 
         ({"id": "BTC/USD:BTC@x"}, "use a linear contract"),
         ({"id": "BTC/EUR:EUR@x"}, "is quoted in EUR"),
         ({"id": "BTC/USD:USD@x", "leverage": 200}, "liquidated at once"),
-        ({"id": "BTC/USD:USD-230229@x"}, "needs the time"),
+        ({"id": "BTC/USD:USD-230229@x"}, "is not a time"),
         (future(NEAR, 30, roll_to=NEAR), "not a later future"),
     ],
 )

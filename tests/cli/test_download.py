@@ -12,6 +12,7 @@ import pytest
 from quorum.archive.backfill import exchange_history
 from quorum.connectors.feeds.ccxt_exchange import TRAITS
 from quorum.schemas.base import NS_PER_MS
+from quorum.storage.book.definitions import definitions_in
 from tests.cli.commands import CommandResult, quorum, refusal
 from tests.connectors.backfill.exchanges import Market, serving
 from tests.connectors.backfill.fetching import DAY_MS, START_MS, candles, listing, unthrottled
@@ -53,6 +54,17 @@ def test_backfill_of_a_day_reports_new_rows_and_gaps(served: Served) -> None:
     again = backfill(into, "--since", "2024-01-15T01:00", "--until", "2024-01-15T06:00")
     assert "nothing new to fetch" in again.out
     assert market.asked["/klines"] == 4  # the gap is requested twice
+
+
+def test_a_download_defines_its_instrument_by_the_exchanges_market(served: Served) -> None:
+    _, into = served
+    assert backfill(into, *DAY, "--define", "min_notional=7").code == 0
+    facts = definitions_in(str(into))["BTC/USDT@binance"].facts
+    assert [(facts[name].value, facts[name].origin) for name in ("kind", "lot_size", "min_notional")] == [
+        ("crypto", "source"),
+        ("0.00001", "source"),
+        ("7", "stated"),
+    ]
 
 
 @pytest.mark.slow

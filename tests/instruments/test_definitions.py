@@ -15,6 +15,7 @@ from quorum.archive.instruments.catalog import KEY
 from quorum.archive.instruments.exchanges import BY_NAME, INDICES
 from quorum.archive.instruments.futures import CONTRACTS
 from quorum.archive.instruments.trading_hours import calendar_at
+from quorum.cli.live.book_files import load_live_book
 from quorum.connectors.files.calendars import names
 from quorum.storage.book.definitions import definitions_in
 from quorum.storage.book.files import load_book
@@ -241,10 +242,12 @@ def test_another_archive_defines_its_own_data_but_yields_to_statements(user: Use
     other.imports({"ABC.csv": bars(JUNE, volume=0)})
     user.new()
     (instrument,) = load_book(user.book, archive=str(other.archive)).instruments
-    assert (instrument.lot_size, instrument.volume) == (100, "none")
+    assert (instrument.lot_size, instrument.volume) == (Decimal(100), "none")
 
 
-def test_a_book_needs_its_definitions_unless_it_is_written_in_full(user: User) -> None:
+def test_a_book_needs_its_definitions_unless_it_is_written_in_full(
+    user: User, capsys: pytest.CaptureFixture[str]
+) -> None:
     user.imports({"ABC.L.csv": bars(dates("2024-08-23", 5, weekdays=True))})
     full = user.new("LONG", "--full")
     kept = user.book.rename(user.folder / "full.yaml")
@@ -255,5 +258,6 @@ def test_a_book_needs_its_definitions_unless_it_is_written_in_full(user: User) -
     (user.archive / KEY).unlink()
     assert quorum("audit", user.folder / "run", "--code", user.folder / "rule.py").code == 0
     shutil.rmtree(user.archive)
-    assert "no definition" in refusal("paper", user.book)
-    assert load_book(kept) == full
+    assert (load_live_book(kept, ()), capsys.readouterr().err) == (full, "")
+    load_live_book(user.book, ())
+    assert "no definition" in capsys.readouterr().err

@@ -431,7 +431,8 @@ def test_buy_and_hold_is_yahoos_adjusted_close(
 def test_stockbenchs_equal_weights(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
     """Bought at the first open and marked at the closes, without costs; first without dividends, as published."""
     folder, options = shared_data("stockbench"), ("--instrument", "{symbol}/USD@us", "--into", tmp_path / "archive")
-    names = json.loads(quorum("import", folder / "prices.parquet", *options, "--json").out)["keys"]
+    as_published = "--define", "lot_size=0.0001", "--define", "calendar=none"
+    names = json.loads(quorum("import", folder / "prices.parquet", *options, *as_published, "--json").out)["keys"]
     bar = {(row["symbol"], str(row["date"])[:10]): row for row in pq.read_table(folder / "prices.parquet").to_pylist()}
     # An order is sized at the close before its open, so equal weights at the open take a rule that knows the gaps.
     sizes = tuple(bar[name[:-7], "2025-02-28"]["close"] / bar[name[:-7], "2025-03-03"]["open"] / 2 for name in names)

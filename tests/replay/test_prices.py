@@ -15,7 +15,14 @@ from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 from tests.replay.test_currencies import logged
 
-OIL = {"id": "CL/USD@cme", "lot_size": 1, "tick_size": 0.01, "kind": "future", "expiry": "2020-06-01T00:00:00Z"}
+OIL = {
+    "id": "CL/USD@cme",
+    "multiplier": 1,
+    "lot_size": 1,
+    "tick_size": 0.01,
+    "kind": "future",
+    "expiry": "2020-06-01T00:00:00Z",
+}
 BARS = "20,20,20,20 20,20,20,20 20,20,18,18 17,18,-40,-37 -14,14,-17,10 12,16,10,14 16,16,16,16".split()
 
 

@@ -19,6 +19,7 @@ from tests.cli.markets import dates, import_bars, import_text, summary_of, write
 STOCK, OTHER, COIN = "ACME/USD@us", "ELSE/USD@us", "BTC/USD@x"
 WEEKDAYS, EVERY_DAY = dates("2024-03-04", 10, weekdays=True), dates("2024-03-04", 10)
 FLAT = [100.0] * 10
+NO_CALENDAR = "--define", "calendar=none"
 VOTING: dict[str, Any] = {
     "features": {"ema_fast": 2, "ema_slow": 3, "atr": 2, "rsi": 2},
     "models": {"vader": {"kind": "vader"}},
@@ -54,7 +55,7 @@ def test_a_new_book_is_kept_in_the_currency_of_its_pair(tmp_path: Path) -> None:
 
 
 def with_text(folder: Path, name: str, days: list[str], at: str, tone: str, **changes: Any) -> Path:
-    import_bars(folder, name, days, [100, 101, 100, 101, 110, 110, 110, 110, 110, 110])
+    import_bars(folder, name, days, [100, 101, 100, 101, 110, 110, 110, 110, 110, 110], *NO_CALENDAR)
     (folder / "text.csv").write_text(f"time,author,text\n{at},wire,{name[:4]}: {tone} results\n")
     key = name.partition("/")[0]
     assert quorum("import", "tweets", folder / "text.csv", "--key", key, "--into", folder / "archive").code == 0
@@ -154,8 +155,8 @@ def test_a_month_closes_with_the_calendar_s_although_the_last_is_unfinished(tmp_
 @pytest.mark.slow
 @pytest.mark.parametrize(("first", "is_offset"), [("2024-01-05", True), ("2024-01-01", False)])
 def test_weeks_that_end_on_different_days_are_named(tmp_path: Path, first: str, is_offset: bool) -> None:
-    import_bars(tmp_path, STOCK, dates("2024-01-01", 10, 7), FLAT)
-    import_bars(tmp_path, OTHER, dates(first, 10, 7), FLAT)
+    import_bars(tmp_path, STOCK, dates("2024-01-01", 10, 7), FLAT, *NO_CALENDAR)
+    import_bars(tmp_path, OTHER, dates(first, 10, 7), FLAT, *NO_CALENDAR)
     book = write_book(tmp_path, [STOCK, OTHER], features={"bar_s": 7 * 86_400}, risk={"order_pct": 10})
     assert any(each.startswith(f"{OTHER}: the bars close") for each in summary_of(book)["caveats"]) == is_offset
 
@@ -181,7 +182,7 @@ def test_a_rule_sees_every_month_although_their_lengths_differ(tmp_path: Path) -
 @pytest.mark.parametrize(("clock", "may_look_ahead"), [("16:05", True), ("14:05", False)])
 def test_news_in_a_bar_that_outlasts_the_session_is_named(tmp_path: Path, clock: str, may_look_ahead: bool) -> None:
     times = [f"2024-03-0{day} {hour:02}:30-05:00" for day in (1, 4, 5) for hour in range(9, 16)]
-    import_bars(tmp_path, STOCK, times, [100.0 + n % 2 for n in range(len(times))])
+    import_bars(tmp_path, STOCK, times, [100.0 + n % 2 for n in range(len(times))], *NO_CALENDAR)
     (tmp_path / "text.csv").write_text(f"time,author,text\n2024-03-04T{clock}-05:00,wire,ACME: great excellent\n")
     assert quorum("import", "tweets", tmp_path / "text.csv", "--key", "ACME", "--into", tmp_path / "archive").code == 0
     changes = VOTING | {"features": VOTING["features"] | {"bar_s": 3600}, "mark_every_min": 60}
@@ -232,7 +233,7 @@ def test_an_instrument_that_cannot_be_traded_is_named(tmp_path: Path, bars: str,
     import_bars(tmp_path, STOCK, WEEKDAYS, FLAT)
     if bars:
         import_text(tmp_path, OTHER, "date,open,high,low,close,volume\n" + "".join(f"{x},{bars}\n" for x in WEEKDAYS))
-    whole = [{"id": each, "lot_size": 1} for each in (STOCK, OTHER)]
+    whole = [{"id": each, "lot_size": 1, "volume": "units"} for each in (STOCK, OTHER)]
     found = caveat(write_book(tmp_path, [], instruments=whole, risk={"order_pct": 10}), "never traded")
     assert found.startswith(OTHER)
     assert why in found
@@ -247,13 +248,13 @@ def test_a_price_of_minus_one_is_refused_or_named(tmp_path: Path) -> None:
 
 
 def test_an_entry_that_expires_over_a_holiday_is_named(tmp_path: Path) -> None:
-    import_bars(tmp_path, STOCK, [*WEEKDAYS[:5], *WEEKDAYS[6:]], FLAT)
+    import_bars(tmp_path, STOCK, [*WEEKDAYS[:5], *WEEKDAYS[6:]], FLAT, *NO_CALENDAR)
     book = write_book(tmp_path, [STOCK], "bar.weekday == 4 or last", risk={"max_price_age_s": 172_800})
     assert caveat(book, "while the market was closed").startswith(STOCK)
 
 
 def hourly(folder: Path, times: list[str], hours: dict[str, Any], parameters: str = "") -> Path:
-    import_bars(folder, STOCK, times, [100.0] * len(times))
+    import_bars(folder, STOCK, times, [100.0] * len(times), *NO_CALENDAR)
     changes: dict[str, Any] = {"features": {"bar_s": 3600}, "mark_every_min": 60, "risk": {"hours": {"us": hours}}}
     return write_book(folder, [STOCK], "LONG", parameters, **changes)
 

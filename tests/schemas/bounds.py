@@ -202,7 +202,7 @@ GOOD_NUMBERS = {
     "any": ("0", "1", "-1"),
 }
 MULTILINE = {
-    240_000: "BookChangeRequested.settings BookChanged.settings",
+    320_000: "BookChangeRequested.settings BookChanged.settings",
     20_000: """
         TweetPosted.text NewsPublished.text VerdictGiven.reasoning ModelCallEnded.reply AlertRaised.text
         ProcessingFailed.error ModelCallStarted.sent ToolCalled.arguments ToolCalled.result

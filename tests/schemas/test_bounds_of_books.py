@@ -43,6 +43,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["risk"] = {"hours": {"m": {"sessions": ["09:30-16:00"]}}}
     if "take_profits" in number.path:
         book["exits"] = {"take_profits": [{"at_atr": 1, "close_pct": 1}]}
+    if "price_limits_pct" in number.path:
+        book["instruments"][0]["price_limits_pct"] = [1]
     if "trained" in number.path:
         weights = {"path": "/m", "sha256": "0", "trained": {"form": "f", "horizon_ms": 1, "data_until": 0}}
         code = to_builtins(Code.of("m.py", "")) | {"files": [weights]}

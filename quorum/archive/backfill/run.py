@@ -27,7 +27,7 @@ from quorum.archive.importers.row_statistics import gaps
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.settings import Settings
 from quorum.archive.instruments.catalog import changing_catalog
-from quorum.archive.instruments.definition import Definition
+from quorum.archive.instruments.definition import Definition, Facts
 from quorum.archive.instruments.evidence import Clues, Evidence
 from quorum.archive.layout import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
 from quorum.archive.reader.files import SourceFile, read_columns
@@ -64,15 +64,10 @@ class Outcome:
     """Gaps in the whole requested time, whether fetched now or earlier."""
     why_not_compared: str = ""
     """Why the stored bars could not be compared with the exchange's."""
-    definitions: dict[str, Definition] = field(default_factory=dict)
 
 
 async def backfill(
-    venue: Venue,
-    store: Store,
-    request: BackfillRequest,
-    progress: Progress = lambda _: None,
-    evidence: Evidence | None = None,
+    venue: Venue, store: Store, request: BackfillRequest, progress: Progress = lambda _: None
 ) -> Outcome:
     """Fetch what is missing. Raises VenueError, ArchiveError or StoreError; portions completed by then are kept."""
     venue.check(request.kind, request.timeframe)
@@ -95,8 +90,21 @@ async def backfill(
         await together(job.run(work) for _ in range(PORTIONS))
     units = {"bars": f"bars of {request.interval_ns / NS_PER_S:g} s", "funding": "funding rates"}
     outcome.gaps = gaps(job.numbers(), units.get(request.kind, "trade ids"))
-    outcome.definitions = job.define(evidence or Evidence({}))
     return outcome
+
+
+def define_market(store: Store, request: BackfillRequest, told: Facts, evidence: Evidence) -> dict[str, Definition]:
+    """Enter a downloaded market into the archive's catalog, with its first file as the sample. Raises QuorumError."""
+    kind, root = request.kind, Root.of_store(store)
+    starts = (lo for span in CompletedSpans(store, request).spans for lo, _ in portions(span, kind))
+    if (first := next((file for at in starts for file in _files(root, request, at)), None)) is None:
+        return {}
+    if kind == "funding":
+        evidence.add_extra(kind, [request.instrument])
+    else:
+        evidence.add_prices(kind, read_columns(first, SCHEMAS[kind].names), {request.instrument: Clues(told)})
+    with changing_catalog(store) as catalog:
+        return evidence.enter(catalog)
 
 
 def portions(span: Span, kind: str) -> list[Span]:
@@ -169,22 +177,9 @@ class _Job:
             yield from ((opened // step, at) for opened, at in self._stored("number"))
             yield (ends[1:] - 1) // step, ends[1:]
 
-    def define(self, evidence: Evidence) -> dict[str, Definition]:
-        """Enter the market into the archive's catalog, with the first of its stored rows as the sample."""
-        kind, key = self.request.kind, self.request.instrument
-        spans = portions((self.outcome.begins_ns, self.request.until_ns), kind)
-        if (first := next((file for lo, _ in spans for file in self._files(lo)), None)) is None:
-            return {}
-        if kind == "funding":
-            evidence.add_extra(kind, [key])
-        else:
-            evidence.add_prices(kind, read_columns(first, SCHEMAS[kind].names), {key: Clues(self.venue.facts())})
-        with changing_catalog(self.store) as catalog:
-            return evidence.enter(catalog)
-
     def _stored(self, column: str) -> Iterator[tuple[Ints, Ints]]:
         for lo, hi in portions((self.outcome.begins_ns, self.request.until_ns), self.request.kind):
-            for file in self._files(lo):
+            for file in _files(self.root, self.request, lo):
                 table = read_columns(file, sorted({"observed_at", column}))
                 at = table["observed_at"].to_numpy()
                 inside = (at >= lo) & (at < hi)
@@ -243,7 +238,7 @@ class _Job:
         `columns` are the archive's, except the key. The exchange has no receive times, so both times are the same.
         """
         request, outcome, schema = self.request, self.outcome, SCHEMAS[self.request.kind]
-        place, files = schema.get_field_index("key"), self._files(portion[0])
+        place, files = schema.get_field_index("key"), _files(self.root, self.request, portion[0])
         columns.insert(place, [request.instrument] * len(columns[0]))
         fetched = pa.table(columns, schema=schema.set(place, pa.field("key", pa.string())))
         table = pa.concat_tables([*(read_columns(file, schema.names) for file in files), fetched])
@@ -262,8 +257,9 @@ class _Job:
         for reason, dropped in report.losses.items():  # exact duplicates are expected: pages and portions overlap
             outcome.dropped.setdefault(reason, Dropped(0, dropped.example)).rows += dropped.rows
 
-    def _files(self, at_ns: int) -> list[SourceFile]:
-        """Return this source's files of a month, or for trades of an hour."""
-        kind, digest = self.request.kind, self.request.digest
-        folder = f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}"
-        return [file for file in folder_files(self.root, folder) if file.path.name == f"{kind}-{digest}.parquet"]
+
+def _files(root: Root, request: BackfillRequest, at_ns: int) -> list[SourceFile]:
+    """Return a source's files of a month, or for trades of an hour."""
+    kind, digest = request.kind, request.digest
+    folder = f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}"
+    return [file for file in folder_files(root, folder) if file.path.name == f"{kind}-{digest}.parquet"]

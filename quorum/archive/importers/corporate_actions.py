@@ -11,7 +11,6 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from functools import cache
-from itertools import compress
 from math import log
 from typing import NamedTuple, cast, get_args
 
@@ -259,7 +258,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
     paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
     starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
-    differs, is_stated = np.zeros(len(starts), np.bool_), ~np.isin(ratios, (0, 1))
+    differs, is_stated = np.zeros(len(starts), np.bool_), (ratios != 0) & (ratios != 1)
     is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
     if has_adjusted:
         falls, noise = _adjustments(close, shown["adjusted_close"])
@@ -286,7 +285,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     unreal = ~is_stated & (close[:-1] > 0) & is_unreal(worth, close[:-1], bars["low"].to_numpy()[1:])
     unreal &= ~is_long | (worth > close[:-1] / 3)  # a month's rise can hide less
     paid, ratios = np.where(unreal, 0, paid), np.where(unreal, 0, ratios)
-    if times := [*compress(starts, differs | unreal)]:
+    if times := [starts[i] for i in np.flatnonzero(differs | unreal)]:
         noted[key]["doubtful"] = times
         batch.note(f"{key}: the price or its adjustment contradicts {len(times)} dividends; check {utc(times[0])[:10]}")
     splits = np.flatnonzero((ratios > 0) & (ratios != 1)).tolist() if batch.vendor.name != "Yahoo" else []

@@ -233,7 +233,7 @@ def _csv(data: bytes, report: Report) -> pa.Table:
         body,
         read_options=pa_csv.ReadOptions(column_names=names, use_threads=False),
         parse_options=pa_csv.ParseOptions(
-            delimiter=separator, quote_char=quote, newlines_in_values=True, invalid_row_handler=skip
+            delimiter=separator, quote_char=quote, newlines_in_values=b'"' in data, invalid_row_handler=skip
         ),
         convert_options=pa_csv.ConvertOptions(
             column_types=dict.fromkeys(names, pa.string()), null_values=[""], strings_can_be_null=True

@@ -140,7 +140,7 @@ def _exchange(facts: Facts, ticker: str, sample: Sample, offsets: Offsets) -> Fa
     possible = [each.code for each in STOCK_EXCHANGES if currency in ("", _whole(each.currency))]
     reason, hinted = _hint(facts, ticker, offsets)
     hinted, candidates = tee(code for code in hinted if code in possible)
-    if code := trading_hours.with_same_holidays(sample, chain(candidates, possible)):
+    if code := trading_hours.with_same_holidays(sample, chain(candidates, possible, SEVERAL_CURRENCIES)):
         return assumed("the same holidays", exchange=code)
     if fitting := trading_hours.best_fitting(sample, hinted):
         if len({BY_NAME[code].currency for code in fitting}) == 1:

@@ -58,7 +58,7 @@ class Sample:
     def days(self) -> Ints:
         """The UTC days with trades, counted from 1970."""
         days = self.traded_at // NS_PER_DAY
-        return days[np.append(True, days[1:] != days[:-1])]
+        return days[np.flatnonzero(np.diff(days, prepend=-1))]
 
     @cached_property
     def trades_on_weekends(self) -> bool:

@@ -19,6 +19,7 @@ from quorum.storage.time_span import parse_time
 if TYPE_CHECKING:
     from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.backfill.run import Outcome, Progress
+    from quorum.archive.instruments.definition import Facts
     from quorum.archive.instruments.evidence import Evidence
     from quorum.connectors.store.protocol import Store
 
@@ -84,6 +85,8 @@ def download(
             exchange, symbol, (since_ns or 0, min(until_ns or now_ns, now_ns)), Path(into), instrument, define
         )
         return
+    if define and what == "funding":
+        raise ArchiveError("--define has no effect here: it is for prices; remove it")
     timeframe = timeframe or "1m"
     request = BackfillRequest(
         exchange=exchange,
@@ -103,15 +106,16 @@ def download(
 def _download_market(request: BackfillRequest, into: str, evidence: Evidence) -> None:
     import asyncio
 
+    from quorum.archive.backfill.run import define_market
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
 
     store = open_store(into)
     left = f"finished periods are in {into}; repeat the command to resume"
     with interruptible(left), fetch_progress(request.instrument, request.until_ns - request.since_ns) as progress:
-        outcome = asyncio.run(_fetch(request, store, evidence, progress))
+        outcome, told = asyncio.run(_fetch(request, store, progress))
     print_table((), _rows(outcome, request, into), f"{request.instrument}: {request.kind}")
-    print_definitions({key: each.facts for key, each in outcome.definitions.items()})
+    print_definitions({key: each.facts for key, each in define_market(store, request, told, evidence).items()})
 
 
 def _download_stock(
@@ -129,12 +133,12 @@ def _download_stock(
         tell(f"warning: the {action} of {day} is left out; import what holders got as a corporate action")
 
 
-async def _fetch(request: BackfillRequest, store: Store, evidence: Evidence, progress: Progress) -> Outcome:
+async def _fetch(request: BackfillRequest, store: Store, progress: Progress) -> tuple[Outcome, Facts]:
     from quorum.archive.backfill.exchange_history import Venue, connect
     from quorum.archive.backfill.run import backfill
 
     async with Venue(connect(request.exchange), request.symbol) as venue:
-        return await backfill(venue, store, request, progress, evidence)
+        return await backfill(venue, store, request, progress), venue.facts()
 
 
 def _rows(outcome: Outcome, request: BackfillRequest, into: str) -> Iterator[tuple[str, str]]:

@@ -51,7 +51,8 @@ def apply(
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
-    from quorum.storage.book.files import load_book, trust_books
+    from quorum.cli.live.book_files import load_live_book
+    from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
     from quorum.streams.ops.change_preview import changed_limits
@@ -59,7 +60,7 @@ def apply(
 
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
-    books = [load_book(file, overrides) for file in files]
+    books = [load_live_book(file, overrides) for file in files]
     event_log, *others = {each.where: each for each in (log_of(book.name) for book in books)}.values()
     if others:
         raise QuorumError(f"the books run in {event_log.where} and in {others[0].where}; apply them separately")

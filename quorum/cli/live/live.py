@@ -85,8 +85,8 @@ def live(
 
     Example: quorum live btc.yaml --move --feeds implied --serve
     """
+    from quorum.cli.live.book_files import load_live_book
     from quorum.cli.live.optional_parts import add_feeds, add_page
-    from quorum.storage.book.files import load_book
     from quorum.streams.hosting.process import keys_of
     from quorum.streams.hosting.service import Service
     from quorum.streams.live import ROLES
@@ -97,7 +97,7 @@ def live(
     if move:
         refuse_options(ctx, "--move", "start")
     tune_interpreter()
-    read = [load_book(path, overrides) for path in books]
+    read = [load_live_book(path, overrides) for path in books]
     service = Service(name, "live", port, host, keys_of(read))
     if alerts:
         service.add_alerts(alerts)

@@ -65,14 +65,15 @@ def paper(
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
     _require_extra()
+    from quorum.cli.live.book_files import load_live_book
     from quorum.cli.live.optional_parts import add_feeds, add_page
     from quorum.cli.live.paper_dashboard import Terminal
-    from quorum.storage.book.files import load_book, trust_books
+    from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.supervision import tune_interpreter
 
     tune_interpreter(SPARE_SHARE)
-    book = load_book(file, overrides)
+    book = load_live_book(file, overrides)
     if not book.accounts:
         refuse_options(ctx, "a book without `accounts`", "confirm", "cannot_withdraw")
     with EmbeddedProcess(book.name, metrics_port) as process:

@@ -5,7 +5,7 @@ The book, and so its log, contains the result. An audit needs no definitions, an
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from functools import lru_cache
 from pathlib import Path
 from typing import Any
@@ -17,7 +17,6 @@ from quorum.archive.instruments.definition import Definition, strongest, value_o
 from quorum.connectors.files.calendars import sessions_on
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
-from quorum.schemas.errors import BookError
 
 
 def with_definitions(data: dict[str, Any], folder: Path, replayed: str = "") -> dict[str, Any]:
@@ -26,15 +25,13 @@ def with_definitions(data: dict[str, Any], folder: Path, replayed: str = "") -> 
     `replayed` is an archive that takes the place of the book's own. Its definitions come first, except that an
     assumption yields to what the book's own archive knows.
     """
-    own = data.get("archive")
-    own = "" if not own or not isinstance(own, str) else own if own.startswith(S3_PREFIX) else str(folder / own)
-    if not (waiting := [each for each in _entries(data) if _is_open(each)]):
+    if not any(map(_is_open, _entries(data))):
         return data
+    own = _own_archive(data, folder)
     if replayed:
         others = {} if own.startswith(S3_PREFIX) else definitions_in(own)
         found = {key: _joined(each, others.get(key)) for key, each in definitions_in(replayed).items()}
     else:
-        _require_archive(own, waiting)
         found = definitions_in(own)
     try:
         return defined(data, found)
@@ -96,11 +93,22 @@ def _joined(first: Definition, second: Definition | None) -> Definition:
     return replace(first if facts["calendar"] is first.facts["calendar"] else second, facts=facts)
 
 
-def _require_archive(archive: str, entries: list[dict[str, Any]]) -> None:
-    """Raise BookError if a book has been parted from its definitions. A future would silently become a stock."""
-    bare = [each.get("id") for each in entries if "lot_size" not in each]
+def missing_definitions(data: dict[str, Any], path: Path) -> Iterator[str]:
+    """Yield a warning if the book at `path` has been parted from an archive that may define its instruments.
+
+    It is no error, because a book with open positions must be able to start again.
+    """
+    archive = _own_archive(data, path.parent)
+    bare = [each.get("id") for each in _entries(data) if _is_open(each) and "lot_size" not in each]
     if bare and archive and not archive.startswith(S3_PREFIX) and not Path(archive).exists():
-        raise BookError(
-            f"{archive}: no such archive, so {bare[0]} has no definition; correct `archive`, or state the instrument's"
-            " lot_size and other settings"
+        yield (
+            f"warning: {archive} does not exist, so {bare[0]} has no definition, and only the settings in {path} apply;"
+            " correct `archive`, or write the book with `quorum new --full`"
         )
+
+
+def _own_archive(data: dict[str, Any], folder: Path) -> str:
+    named = data.get("archive")
+    if not named or not isinstance(named, str):
+        return ""
+    return named if named.startswith(S3_PREFIX) else str(folder / named)

@@ -78,7 +78,7 @@ def _binance_symbol() -> dict[str, Any]:
         "baseAssetPrecision": 8,
         "quotePrecision": 8,
         "isSpotTradingAllowed": True,
-        "filters": [],
+        "filters": [{"filterType": "LOT_SIZE", "stepSize": "0.00001000"}],
         "permissions": ["SPOT"],
     }
 

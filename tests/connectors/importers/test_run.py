@@ -50,7 +50,7 @@ def test_bars_close_one_interval_after_they_open(tmp_path: Path) -> None:
 def test_the_report_is_saved_in_the_archive(tmp_path: Path) -> None:
     (report,) = imported(text_file(tmp_path / "b.csv", bar_lines(0, 1, 5)), BARS)
     (saved,) = (tmp_path / "archive" / REPORTS).iterdir()
-    assert msgspec.json.decode(saved.read_bytes(), type=Report) == report
+    assert msgspec.json.decode(saved.read_bytes(), type=Report) == replace(report, instruments=msgspec.UNSET)
     assert report.gaps is not None
     assert (report.gaps.holes, report.gaps.missing) == (1, 3)
 

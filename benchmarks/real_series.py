@@ -3,8 +3,8 @@
     python -m benchmarks.real_series [NAME ...]
 
 The rule is long with all equity while the close is above its mean of 50 bars, and trades at the next open at no cost.
-The loop shares no code with Quorum, and takes only the lot size from the book. The last column shows what whole lots
-changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
+The loop shares no code with Quorum, and takes only cash and lot size from the book. The last column shows what whole
+lots changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
 
 EEM misses by 0.8 %. It lacks many sessions before 2003, and an entry expires there while the loop's waits.
 
@@ -27,10 +27,11 @@ from zipfile import ZipFile
 import orjson
 import pytest
 
+from benchmarks.exported_files import EXPORTS, Bar, Export
 from benchmarks.realdata import REAL_DATA
 from tests.clones import recorded
 
-CASH, BARS, TOLERANCE_PCT = 100_000, 50, 0.1
+BARS, TOLERANCE_PCT = 50, 0.1
 MARGIN = 1.000000001
 """A close that equals the mean is not above it, whatever the order in which floats were added."""
 RULE = f"""from quorum import FLAT, LONG, rule
@@ -42,7 +43,7 @@ def wanted(bar, last, mean=sma({BARS})):
     return LONG if bar.close > mean * {MARGIN} else FLAT
 """
 NO_COSTS_OR_LIMITS = """
-    venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 instruments.0.volume=none
+    venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 venue.max_volume_pct=null
     risk.order_pct=100 risk.max_position_pct=300 risk.max_exposure_pct=300
     breakers.max_drawdown_pct=null breakers.max_daily_loss_pct=null breakers.max_losing_streak=null
     breakers.flash_move_pct=null
@@ -57,6 +58,17 @@ class Series(NamedTuple):
     read: Callable[[], str]
     since: str = ""
     """First date, if the earlier rows are unusable."""
+    path: str = "bars.csv"
+    multiplier: float = 1
+
+    @property
+    def options(self) -> str:
+        """What the import is told."""
+        return f"--instrument {self.instrument}" + (self.since and f" --from {self.since}")
+
+    def bars(self) -> list[Bar]:
+        """Return the bars for the plain loop."""
+        return [Bar(float(x["open"]), float(x["close"])) for x in rows_of(self.read()) if x["date"] >= self.since]
 
 
 def rows_of(text: str) -> list[dict[str, str]]:
@@ -98,7 +110,7 @@ def yahoo_adjusted(read: Callable[[], str]) -> str:
     )
 
 
-SERIES = {
+SERIES: dict[str, Series | Export] = {
     **{x: Series(f"{x}@us", partial(lean_adjusted, x.lower())) for x in "AAPL BAC EEM IBM IWM QQQ SPY USO".split()},
     **{
         x[:4].upper(): Series(
@@ -114,29 +126,29 @@ SERIES = {
     **{x: Series(f"{x[:3]}/{x[3:]}@oanda", partial(lean_bids, x.lower())) for x in ("EURUSD", "GBPUSD", "EURGBP")},
     "SHIB": Series("SHIB/USD@file", partial(recorded, "gurpreet-28/shiba-inu", "SHIB-USD.csv"), "2021-04-17"),
     "DOGE": Series("DOGE/USD@file", partial(recorded, "isobelleanna/CFG-Final-Project-Doge", "coin_Dogecoin.csv")),
+    **EXPORTS,
 }
 
 
-def plain_loop(rows: list[dict[str, str]], lot: float) -> float:
-    """Return the rule's final equity."""
-    opens, closes = ([float(row[name]) for row in rows] for name in ("open", "close"))
-    cash, held = float(CASH), 0.0
-    for now in range(BARS, len(rows)):
+def plain_loop(bars: list[Bar], cash: float, lot: float) -> float:
+    """Return the rule's final equity. `lot` is what one lot gains when the price rises by 1."""
+    closes, held, wanted = [bar.close for bar in bars], 0.0, 0.0
+    for now, bar in enumerate(bars[BARS:], BARS):
         is_above = closes[now - 1] > fmean(closes[now - BARS : now]) * MARGIN
-        if is_above and not held:
-            held = cash / closes[now - 1] // lot * lot
-            cash -= held * opens[now]
-        elif held and not is_above:
-            cash, held = cash + held * opens[now], 0.0
+        wanted = (held or wanted or cash / closes[now - 1] // lot * lot) if is_above else 0.0
+        cash += held * bar.dividend
+        if not bar.is_suspended:
+            cash, held = cash - (wanted - held) * bar.open, wanted
     return cash + held * closes[-1]
 
 
-def replayed(series: Series, text: str, folder: Path) -> tuple[float, float]:
-    """Return Quorum's final equity and its lot size."""
-    (folder / "bars.csv").write_text(text)
+def replayed(series: Series | Export, folder: Path) -> tuple[float, float, float]:
+    """Return Quorum's first and final equity, and its lot size."""
+    name = Path(series.path).name
+    (folder / name).write_text(series.read())
     (folder / "rule.py").write_text(RULE)
     for command in (
-        ["import", "bars.csv", "--instrument", series.instrument, *(["--from", series.since] if series.since else [])],
+        ["import", name, *series.options.split()],
         ["new", "book.yaml", "--rule", "rule.py"],
         ["replay", "book.yaml", "--out", "run", "--no-report", *(f"--set={each}" for each in NO_COSTS_OR_LIMITS)],
     ):
@@ -145,23 +157,22 @@ def replayed(series: Series, text: str, folder: Path) -> tuple[float, float]:
         if done.returncode:
             raise ChildProcessError(done.stderr.strip())
     summary, book = (orjson.loads((folder / "run" / name).read_text()) for name in ("summary.json", "book.json"))
-    return summary["end_equity"], float(book["instruments"][0]["lot_size"])
+    return summary["start_equity"], summary["end_equity"], float(book["instruments"][0]["lot_size"])
 
 
 def is_right(name: str) -> bool:
     """Print the row of a series, and return whether it is within the tolerance."""
     series = SERIES[name]
     try:
-        text = series.read()
         with TemporaryDirectory() as folder:
-            ours, lot = replayed(series, text, Path(folder))
+            cash, ours, lot = replayed(series, Path(folder))
     except (OSError, pytest.skip.Exception) as error:
         print(f"{name:10} NOT RUN: {error}")
         return False
-    rows = [row for row in rows_of(text) if row["date"] >= series.since]
-    right, lowest = plain_loop(rows, lot), min(float(row["low"]) for row in rows)
-    off_pct, lots_pct = (ours / right - 1) * 100, (right / plain_loop(rows, 1e-9) - 1) * 100
-    print(f"{name:10} {len(rows):6,} {lowest:9.3g} {ours:16,.2f} {right:16,.2f} {off_pct:9.4f} {lots_pct:7.3f}")
+    bars = series.bars()
+    right, lowest = plain_loop(bars, cash, lot * series.multiplier), min(bar.close for bar in bars)
+    off_pct, lots_pct = (ours / right - 1) * 100, (right / plain_loop(bars, cash, 1e-9) - 1) * 100
+    print(f"{name:10} {len(bars):6,} {lowest:9.3g} {ours:16,.2f} {right:16,.2f} {off_pct:9.4f} {lots_pct:7.3f}")
     return abs(off_pct) <= TOLERANCE_PCT
 
 

@@ -57,9 +57,13 @@ def shown(user: User, *facts: str) -> str:
         ("CLZ24.csv", "CLZ24", "future CMES USD 1000"),
         ("XX=F.csv", "XX=F", "future none? none? 1?"),
         ("ES.csv", "ES", "future? CMES? USD? 50?"),
-        ("CL.csv", "CL", "stock? XNYS? none? 1"),
-        ("BRK.B.csv", "BRK.B", "stock? XNYS? none? 1"),
-        ("2317.csv", "2317", "stock? XTKS? none? 1"),
+        ("CL.csv", "CL", "stock? XNYS? none? 1?"),
+        ("Natural Gas Futures Historical Data.csv", "NATURAL-GAS-FUTURES", "future CMES? USD? 10000?"),
+        ("Nikkei 225 Historical Data (1).csv", "NIKKEI-225", "index? XTKS? JPY? 1?"),
+        ("Dados Históricos - Ibovespa.csv", "IBOVESPA", "index? BVMF? BRL? 1?"),
+        ("USD_JPY Historical Data.csv", "USD/JPY", "forex FOREX JPY 1"),
+        ("BRK.B.csv", "BRK.B", "stock? XNYS? none? 1?"),
+        ("2317.csv", "2317", "stock? XTKS? none? 1?"),
         ("JPY=X.csv", "JPY=X", "forex FOREX JPY 1"),
         ("ETH_USDT_USDT-1d-futures.csv", "ETH/USDT:USDT", "perpetual none USDT 1"),
         ("futures/um/monthly/ETHUSDT-1d-2024-06.csv", "ETH/USDT", "perpetual none USDT 1"),
@@ -136,8 +140,9 @@ def test_a_future_trades_whole_contracts_with_no_setting(user: User) -> None:
     assert run["end_equity"] - run["start_equity"] == 8 * 50 * 10.5
 
 
-def test_adjusted_prices_are_not_rounded_to_the_contracts_tick(user: User) -> None:
-    user.imports({"ES=F.csv": bars(JUNE, [5000.137] * 5)})
+@pytest.mark.parametrize("price", [5000.137, 5000.250001])
+def test_prices_off_the_contracts_tick_are_not_rounded_to_it(user: User, price: float) -> None:
+    user.imports({"ES=F.csv": bars(JUNE, [price] * 5)})
     assert shown(user, "multiplier", "tick_size") == "50 none?"
 
 

@@ -19,6 +19,7 @@ _NO_SYMBOL = re.compile(
     |[dhw]|min|minute|hourly|hour|daily|day|weekly|week|monthly|dat|ascii|mt|nt|historical|history|data|prices?|stock
     |quotes?|(agg)?trades?|ticks?|bars|candles?(ticks?)?|candlestick|klines?|ohlcv?|last|bid|ask|futures|spot|raw|us
     |adjusted|intraday|wiki|pt\d+[smhd]|funding(rates?)?|rates?|bookticker|dividends?|splits?|actions|yahoo|yfinance
+    |dados|datos|históric[oa]s|historische|daten|données|historiques|dati|storici|historis|geçmiş|verileri|прошлые|данные
     |binance|bitfinex|bitstamp|bybit|coinbase|gemini|kraken|okx""",
     re.IGNORECASE | re.VERBOSE,
 )
@@ -33,6 +34,9 @@ def symbol_in(file: str) -> str:
     if named := tradingview_name(name):
         return named[1].upper()
     stem = ENDINGS.sub("", name)
+    if titled := re.fullmatch(r"(.+?)( Historical Data| ?历史数据| ?歷史數據| ?過去データ| 과거 데이터).*", stem):
+        stem = re.sub(r"(?i) (Stock Price|Bitfinex|Binance|Kraken|Coinbase)$", "", titled[1])
+        return stem.upper()  # investing.com names what it is, as in `Nikkei 225` and `Gold Futures`
     if numbered := _NUMBERED.search(stem):
         return numbered[0].upper()
     text = re.sub(r"^([A-Z]{6}[a-z]?)(1|5|15|30|60|240|1440|10080|43200)$", r"\1", stem)  # MetaTrader adds the minutes

@@ -45,6 +45,7 @@ _VENDORS = {
     r"\bts_code,trade_date,.*\bvol,.*\n.*\b(?!1[12])\d{6}\.(SH|SZ|BJ),": Vendor("tushare", lot=100),  # not bonds
     r"(?s)\A(?=.*(?<!\d)[0368]\d{5}(?!\d)).*,成交量,成交额,振幅,": Vendor("akshare", lot=100),  # only A shares
     r"(?i)\bsymbol, ?series,|\ndate ?,series ?,": Vendor("the NSE", exchange="XNSE"),
+    r",WAP,No.of Shares,": Vendor("the BSE", exchange="XBOM"),
     r"\nGmt time,": Vendor("Dukascopy", "UTC", order="dmy"),
     r"\nLocal time,.*\n.* GMT": Vendor("Dukascopy", order="dmy"),
     r"\nDate,Time,Open,High,Low,Close,Up,Down": Vendor("TradeStation", dates_close=True, order="mdy"),

@@ -86,6 +86,29 @@ AMBIGUOUS = frozenset(
 )
 """Roots that also name a stock, an index or a coin: ES is Eversource, and CL is Colgate."""
 
+_TITLES = {
+    "BRENT": "BZ",
+    "CRUDE OIL|WTI": "CL",
+    "NATURAL GAS": "NG",
+    "HEATING OIL": "HO",
+    "GOLD": "GC",
+    "SILVER": "SI",
+    "COPPER": "HG",
+    "PLATINUM": "PL",
+    "PALLADIUM": "PA",
+    "CORN": "ZC",
+    "SOYBEANS": "ZS",
+    "WHEAT": "ZW",
+    "COFFEE": "KC",
+    "SUGAR": "SB",
+    "COCOA": "CC",
+    "COTTON": "CT",
+    "S&P 500(?! VIX)": "ES",
+    "NASDAQ": "NQ",
+    "DOW": "YM",
+    "DAX": "FDAX",
+}
+"""The main contract on what a name such as `Natural Gas Futures` begins with."""
 _CONTINUOUS = re.compile(r"(\w+?)(?:=F|\d!|\.[CNV]\.\d)")  # Yahoo, TradingView, Databento
 _EXPIRY = r"[FGHJKMNQUVXZ](?:\d\d?|20\d\d)|-\d{6,8}|-\d\d-\d\d"
 _OF_KNOWN_ROOT = re.compile(rf"({'|'.join(CONTRACTS)})(?:{_EXPIRY}|[._-](?:F|FUT|FUTURES?|(?:FULL_)?CONTINUOUS))")
@@ -96,3 +119,9 @@ def root_of(ticker: str) -> str:
     """Return `ES` for `ES=F`, `ES1!`, `ESH24` or `ES-202403`, and an empty string for a name that shows no future."""
     found = _CONTINUOUS.fullmatch(ticker) or _OF_KNOWN_ROOT.fullmatch(ticker) or _CHINESE.fullmatch(ticker)
     return found[1] if found else ""
+
+
+def root_by_title(name: str) -> str:
+    """Return the contract that a name in words most likely means, or an empty string."""
+    words = re.sub("[-_]", " ", name).removeprefix("US ")
+    return next((root for title, root in _TITLES.items() if re.match(rf"({title})\b", words)), "")

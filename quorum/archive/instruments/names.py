@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from itertools import accumulate
 
 from quorum.archive.instruments.definition import Facts, assumed, read, strongest, value_of
 from quorum.archive.instruments.exchanges import BY_NAME, BY_SUFFIX, CRYPTO_EXCHANGES, FUTURES_EXCHANGES, INDICES
@@ -15,6 +16,8 @@ METALS = frozenset({"XAU", "XAG", "XPT", "XPD"})
 """They trade like currencies."""
 SPOT_COIN = assumed("spot, because nothing shows a perpetual", kind="crypto")
 _PERPETUAL = re.compile(r"[-_/](PERP|PERPETUAL|SWAP)$|USD[TC]?\.P$")
+_FUTURES = re.compile(r"\bFUTUR[EO]S\b|期货|先物")
+_INDEX = re.compile(r"(\b|_)(INDEX|COMPOSITE|AVERAGE)(\b|_)|指数|지수")
 _CHINESE_INDEX = re.compile(r"000\d{3} XSHG|399\d{3} XSHE")
 
 
@@ -29,19 +32,25 @@ def of_symbol(symbol: str) -> Facts:
     (ticker, listed), reason = listing(symbol), f"the name {symbol}"
     quote = currency_of(symbol) if "/" in symbol or not listed else ""
     facts = listed | read(reason, currency=quote)
-    if root_of(ticker):
+    if root_of(ticker) or _FUTURES.search(ticker):
         return facts | read(reason, kind="future")
     if contract := implied_by(symbol) or ({"kind": "perpetual"} if _PERPETUAL.search(symbol) else {}):
         return facts | read(reason, **contract)
     if ticker.startswith("^") or _CHINESE_INDEX.fullmatch(f"{ticker} {value_of(facts, 'exchange')}"):
         return read(reason, kind="index", exchange=INDICES.get(ticker[1:], "")) | facts
-    if ticker in INDICES and not listed:
-        return assumed(reason, kind="index", exchange=INDICES[ticker]) | facts
+    if not listed and ((exchange := _exchange_of_index(ticker)) or _INDEX.search(ticker)):
+        return assumed(reason, kind="index", exchange=exchange) | facts
     if quote and not listed and is_coin(symbol):
         facts |= SPOT_COIN
     elif quote and not listed and pair_of(symbol)[0] in NATIONAL | METALS:
         facts |= read(reason, kind="forex")
     return facts
+
+
+def _exchange_of_index(name: str) -> str:
+    """Return the exchange of the index that a name such as `FTSE 100` or `NIKKEI_FULL` begins with."""
+    starts = list(accumulate(re.split(r"[\s_-]+", name)))
+    return next((INDICES[each] for each in reversed(starts) if each in INDICES), "")
 
 
 def listing(symbol: str) -> tuple[str, Facts]:

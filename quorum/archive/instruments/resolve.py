@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.archive.instruments import trading_hours
 from quorum.archive.instruments.definition import FACTS, NONE, Definition, Facts, assumed, read, strongest, value_of
 from quorum.archive.instruments.exchanges import BY_NAME, SEVERAL_CURRENCIES, STOCK_EXCHANGES, stock_rules
-from quorum.archive.instruments.futures import AMBIGUOUS, CONTRACTS, root_of
+from quorum.archive.instruments.futures import AMBIGUOUS, CONTRACTS, root_by_title, root_of
 from quorum.archive.instruments.names import METALS, SPOT_COIN, kind_at, listing, of_instrument
 from quorum.archive.instruments.sample import Sample
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
@@ -23,6 +23,7 @@ FRACTION = "0.0001"
 """The lot of what is not counted in whole units."""
 REVERSE_SPLITS = 50
 """A stock that once cost this many times its last price has most likely been adjusted for reverse splits."""
+FLOAT32_ERROR = 2e-7
 Offsets = Sequence[tuple[int, int]]
 """Some Unix times of daily bars, each with the offset from UTC that the file gives it, in s."""
 _TICKERS = {
@@ -35,7 +36,8 @@ _TICKERS = {
 """Exchanges by the form of their tickers."""
 
 
-def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "", offsets: Offsets = ()) -> Definition:
+def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "", offsets: FLOAT32_ERROR = 2e-7
+Offsets = ()) -> Definition:
     """Define an instrument. Each step adds only the facts that are still missing.
 
     Args:
@@ -56,7 +58,9 @@ def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "
         facts |= _exchange(facts, ticker, sample, offsets)
     facts = _of_exchange(facts, ticker) | facts
     hours, extra_days = _hours(facts, sample)
-    facts = _defaults() | _lot(facts, ticker, sample) | facts | hours | _tick(facts, sample) | _volume(facts, sample)
+    facts = (
+        _defaults(facts) | _lot(facts, ticker, sample) | facts | hours | _tick(facts, sample) | _volume(facts, sample)
+    )
     return Definition(
         facts={name: facts[name] for name in FACTS if name in facts},
         told=told,
@@ -117,18 +121,18 @@ def _kind(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
 def _trades_like_future(sample: Sample, tick: float) -> bool:
     """Return whether prices move in a contract's ticks and not in cents, or at nearly every hour of the day."""
     hours = set((sample.times % NS_PER_DAY // NS_PER_HOUR).tolist())
-    return sample.is_on_grid(tick) and (tick > 0.01 or len(hours) > 20)  # noqa: PLR2004
+    return sample.is_on_grid(tick, FLOAT32_ERROR) and (tick > 0.01 or len(hours) > 20)  # noqa: PLR2004
 
 
 def _contract(facts: Facts, root: str) -> Facts:
     """Return the terms of a future. Those of a coin's future are its exchange's own, whatever its name."""
     if _is_crypto(facts):
         return {}
-    if root not in CONTRACTS:
+    if not (contract := CONTRACTS.get(root) or CONTRACTS.get(root_by_title(root))):
         return assumed("the contract is unknown", multiplier="1", lot_size="1")
-    terms = CONTRACTS[root]._asdict() | {"lot_size": "1"}
-    reason = f"the future on {terms.pop('title')}"
-    return {name: facts["kind"].implying(value, reason) for name, value in terms.items() if value}
+    terms = contract._asdict() | {"lot_size": "1"}
+    is_certain = root in CONTRACTS and _is_known(facts, "kind")
+    return (read if is_certain else assumed)(f"the future on {terms.pop('title')}", **terms)
 
 
 def _exchange(facts: Facts, ticker: str, sample: Sample, offsets: Offsets) -> Facts:
@@ -202,12 +206,12 @@ def _hours(facts: Facts, sample: Sample | None) -> tuple[Facts, tuple[str, ...]]
     return found, extra_days or ()
 
 
-def _defaults() -> Facts:
+def _defaults(facts: Facts) -> Facts:
     return (
         assumed("orders can fill whenever it has a price", calendar=NONE)
         | assumed("its prices count in the book's", currency=NONE)
         | assumed("prices are not rounded", tick_size=NONE)
-        | read("one unit of what is priced", multiplier="1")
+        | {"multiplier": facts["kind"].implying("1", "one unit of what is priced")}
     )
 
 
@@ -225,10 +229,13 @@ def _lot(facts: Facts, ticker: str, sample: Sample | None) -> Facts:
 
 
 def _tick(facts: Facts, sample: Sample | None) -> Facts:
-    """Take back a source's tick if the prices are not on it. They are adjusted then, or the tick was once finer."""
+    """Take back a source's tick if the prices are not on it, because every fill would be rounded against the book.
+
+    They may be adjusted, from a time of finer ticks, or 32-bit floats such as Yahoo's 60.290001.
+    """
     tick = value_of(facts, "tick_size")
     if tick and sample and not _is_stated(facts, "tick_size") and not sample.is_on_grid(float(tick)):
-        return assumed(f"its prices are no multiples of today's {tick}", tick_size=NONE)
+        return assumed(f"its prices are no exact multiples of today's {tick}", tick_size=NONE)
     return {}
 
 

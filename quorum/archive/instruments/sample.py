@@ -58,7 +58,7 @@ class Sample:
     def days(self) -> Ints:
         """The UTC days with trades, counted from 1970."""
         days = self.traded_at // NS_PER_DAY
-        return days[np.flatnonzero(np.diff(days, prepend=-1))]
+        return days[np.append(True, days[1:] != days[:-1])]
 
     @cached_property
     def trades_on_weekends(self) -> bool:
@@ -82,10 +82,10 @@ class Sample:
         """The highest price as a multiple of the last."""
         return float(self.prices.max() / self.prices[-1]) if self.prices[-1] > 0 else 1.0
 
-    def is_on_grid(self, tick: float) -> bool:
-        """Return whether nearly all of the first prices are multiples of a tick, as far as 32-bit floats show."""
+    def is_on_grid(self, tick: float, error: float = 1e-12) -> bool:
+        """Return whether nearly all of the first prices are multiples of a tick, up to a relative error."""
         steps = self.prices[:FIRST_ROWS] / tick
-        return bool(np.mean(np.abs(steps - steps.round()) <= 2e-7 * np.abs(steps)) >= 0.95)  # noqa: PLR2004
+        return bool(np.mean(np.abs(steps - steps.round()) <= error * np.abs(steps)) >= 0.95)  # noqa: PLR2004
 
 
 def excerpt(kind: str, table: pa.Table) -> pa.Table:
@@ -113,6 +113,8 @@ def samples(excerpts: Sequence[pa.Table]) -> dict[str, Sample]:
 
 def _sample(rows: pa.Table) -> Sample:
     lengths, times, *others = (column.to_numpy() for column in rows.columns[1:])
+    if (lengths == lengths[0]).all() and (times[1:] >= times[:-1]).all():  # as from one file, which needs no copy
+        return Sample(int(lengths[0]), times, *others)
     interval_ns = int(lengths[lengths > 0].min()) if lengths.any() else 0
     own = np.flatnonzero(lengths == interval_ns)
     own = own[times[own].argsort(kind="stable")]

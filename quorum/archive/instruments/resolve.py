@@ -36,8 +36,7 @@ _TICKERS = {
 """Exchanges by the form of their tickers."""
 
 
-def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "", offsets: FLOAT32_ERROR = 2e-7
-Offsets = ()) -> Definition:
+def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "", offsets: Offsets = ()) -> Definition:
     """Define an instrument. Each step adds only the facts that are still missing.
 
     Args:

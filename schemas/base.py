@@ -7,6 +7,7 @@ harmless.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Any, TypeVar
@@ -22,6 +23,8 @@ NS_PER_HOUR = 60 * NS_PER_MIN
 NS_PER_DAY = 86_400 * NS_PER_S
 MARKET = "market"
 """Key of a text or a series that concerns every instrument."""
+_WITH_EXCHANGE = re.compile(r"(.+)\.(?:US|OQ|NS|BO)|(?!000\d+\.(?:SS|SH|XSHG))([A-Z]*\d\w*)\.[A-Z]{1,4}")
+"""Symbols that mean the same without their suffix. `BA.L` is not `BA`, and the index `000001.SS` is not `000001`."""
 
 
 class Record(
@@ -113,11 +116,18 @@ def base_of(instrument: str) -> str:
     return instrument.partition("@")[0].partition("/")[0]
 
 
+def text_keys_of(instrument: str) -> tuple[str, ...]:
+    """Return all keys of texts about an instrument: its id, its base, and `7203` for `7203.T@yahoo`."""
+    base = base_of(instrument)
+    found = _WITH_EXCHANGE.fullmatch(base)
+    return (instrument, base, found[1] or found[2]) if found else (instrument, base)
+
+
 def by_text_key(instruments: Iterable[str]) -> dict[str, dict[str, int]]:
-    """Return the instruments that each key of a text names, by their id or their base, with their indices."""
+    """Return the instruments that each key of a text names, with their indices."""
     named: dict[str, dict[str, int]] = {}
     for k, name in enumerate(instruments):
-        for key in (name, base_of(name)):
+        for key in text_keys_of(name):
             named.setdefault(key, {})[name] = k
     return named
 

@@ -37,7 +37,7 @@ from quorum.connectors.models.agent.tools import Query, ToolError
 from quorum.connectors.models.chat import Json
 from quorum.connectors.voters.portfolio import by_symbol
 from quorum.display.formats import moment
-from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key, text_keys_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
@@ -241,7 +241,7 @@ class Known:
         return replace(graph, calendars=(calendars(self._book)[k],))
 
     def _news(self, query: tools.News, instrument: str, now: int, until: int) -> list[Json]:
-        others, words = self._keys - {instrument, base_of(instrument)}, query.query.casefold().split()
+        others, words = self._keys - set(text_keys_of(instrument)), query.query.casefold().split()
         found = (
             {"time": moment(each.observed_at), "about": each.key, "source": each.source, "text": each.text}
             for each, at in reversed(self._vetted.items())

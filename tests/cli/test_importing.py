@@ -202,7 +202,7 @@ def test_commands_in_the_import_guide_work_on_real_data(
     result = run(*named, "--json", "--check")
     assert result.exit_code == 0, result.exception
     reports = [msgspec.json.decode(line, type=Report) for line in result.stdout.splitlines()]
-    assert all(report.rows_kept + report.rows_outside + report.rows_dropped == report.rows_read for report in reports)
+    assert all(r.rows_kept + r.rows_outside + r.rows_dropped == r.rows_read + r.copies for r in reports)
     assert all(report.rows_kept > 0.99 * (report.rows_read - report.rows_outside) for report in reports)
 
 

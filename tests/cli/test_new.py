@@ -136,6 +136,18 @@ def test_a_new_book_takes_instruments_and_text_keys_from_the_archive(
     assert (book.consensus.fallback, book.text.keys) == ("", ("SPY", "market"))
 
 
+@pytest.mark.parametrize(
+    ("symbol", "is_followed"), [("7203.T", True), ("AAPL.US", True), ("BA.L", False), ("000001.SS", False)]
+)
+def test_a_new_book_follows_a_bare_ticker_unless_it_may_be_another_company(
+    tmp_path: Path, symbol: str, *, is_followed: bool
+) -> None:
+    ticker = symbol.partition(".")[0]
+    archive(tmp_path / "a", bars=moving(50, f"{symbol}@x"), tweets=[tweet(key, key=key) for key in (ticker, symbol)])
+    assert quorum("new", tmp_path / "b.yaml", "--archive", tmp_path / "a").code == 0
+    assert (ticker in load_book(tmp_path / "b.yaml").text.keys) == is_followed
+
+
 def test_a_book_for_data_without_volume_has_no_volume_limit(tmp_path: Path) -> None:
     rows = [(*row[:-2], 0.0, row[-1]) for row in moving(2000)]
     archive(tmp_path / "a", bars=rows)

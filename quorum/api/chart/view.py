@@ -14,7 +14,7 @@ from quorum.reports.candles import Candles, Shares, candle_of
 from quorum.reports.pages.chart import HALTS, Box, Chart, Holdings, equity_of, interval_for, markers_of
 from quorum.reports.timeline.market import Prices
 from quorum.reports.timeline.timeline import Timeline, log_order
-from quorum.schemas.base import MARKET, NS_PER_S, Event, base_of
+from quorum.schemas.base import MARKET, NS_PER_S, Event, text_keys_of
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import ConsensusReached
@@ -53,7 +53,7 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
     lo, hi = np.searchsorted(candles.time_s, view).tolist()
     candles = Candles(*(column[max(0, lo - most) : hi + most] for column in msgspec.structs.astuple(candles)))
     first, last = timeline.seq_at(start), timeline.seq_at(end)
-    keys, crowded = {instrument, base_of(instrument), MARKET, timeline.book.name}, []
+    keys, crowded = {*text_keys_of(instrument), MARKET, timeline.book.name}, []
 
     def own(*kinds: type[Event]) -> list[Event]:
         found = (each for kind in kinds for each in timeline.between(first, last, kind))

@@ -18,6 +18,8 @@ SAME_PRICE = 0.005
 """Relative difference up to which two closes may be those of one instrument, as two vendors report it."""
 MAX_DIFFERING = 0.01
 """Share of the bars that two files may disagree on, besides one, such as the last bar of the older download."""
+MANY_REPEATS = 0.2
+"""Share of repeated ids from which a column of symbols or times has probably been overlooked."""
 ANY_SYMBOL = ", or use --symbol '*' if they mean the same"
 
 
@@ -71,13 +73,15 @@ class Vetting:
                         _check_same(report, own, f"the archive's {earlier.source}", table)
 
     def _check_losses(self, report: Report) -> None:
-        losses, wanted = report.losses, report.rows_read - report.rows_outside
+        losses, wanted = report.losses, report.rows_read + report.copies - report.rows_outside
         lost = sum(each.rows for each in losses.values())
         if 100 * lost > self._settings.max_lost_pct * wanted:
             reason, most = max(losses.items(), key=lambda item: item[1].rows)
             allow = f", or accept the loss with --max-lost-pct {-(-100 * lost // wanted)}" if report.rows_kept else ""
             remedy = "correct the file or the options"
-            if reason == CONFLICT:
+            if reason == CONFLICT and most.rows < MANY_REPEATS * wanted:
+                remedy = "remove the wrong rows"
+            elif reason == CONFLICT:
                 remedy = "name what tells them apart with --map symbol=COLUMN or --map time_of_day=COLUMN"
             raise ArchiveError(
                 f"{printable(report.source)}: {lost:,} of {wanted:,} rows would be lost, {most.rows:,} of them for one"

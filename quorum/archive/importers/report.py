@@ -10,13 +10,22 @@ from quorum.archive.instruments.definition import Facts
 from quorum.connectors.external_data import printable
 
 DUPLICATE = "exact duplicate of an earlier row"
-CONFLICT = "same id as an earlier row but other values; the first is kept"
+CONFLICT = "same id as another row but other values"
+MINOR = "a second bar of the same time with little volume, as from an exchange's odd lots"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
 BLANK = "prices are blank, as when nobody traded"
 NO_TEXT = "the row has no text"
 Adjustment = Literal["", "raw", "unadjusted", "adjusted"]
 Unmodeled = Literal[
-    "dividends", "splits", "negative prices", "unchecked", "doubtful", "only closes", "some closes", "jumps"
+    "dividends",
+    "splits",
+    "negative prices",
+    "unchecked",
+    "doubtful",
+    "only closes",
+    "some closes",
+    "jumps",
+    "ex-rights",
 ]
 """Some count even without times: `dividends` says that all others are known, `jumps` that the splits are known, and
 `only closes` that no bar has a range.
@@ -70,6 +79,8 @@ class Report(msgspec.Struct, kw_only=True):
     symbol: str = ""
     """What the source itself calls the instrument, if it names one."""
     rows_read: int = 0
+    copies: int = 0
+    """Rows added for the further symbols of texts. They are kept or dropped like those that were read."""
     rows_outside: int = 0
     """Rows outside the requested time."""
     rows_kept: int = 0
@@ -81,7 +92,7 @@ class Report(msgspec.Struct, kw_only=True):
     """Numbers of corporate actions, by kind."""
     dropped: dict[str, Dropped] = {}
     out_of_order: int = 0
-    """Number of rows that followed a later one. They have been sorted."""
+    """Number of rows that followed a later one of the same key. They have been sorted."""
     gaps: Gaps | None = None
     longest_pause_s: float = 0.0
     longest_pause_at: str = ""
@@ -119,5 +130,5 @@ class Report(msgspec.Struct, kw_only=True):
         return {
             reason: each
             for reason, each in self.dropped.items()
-            if reason not in (DUPLICATE, BLANK, NO_TEXT, SUSPICIOUS)
+            if reason not in (DUPLICATE, MINOR, BLANK, NO_TEXT, SUSPICIOUS)
         }

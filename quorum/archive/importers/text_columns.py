@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from statistics import fmean
 
 import pyarrow as pa
+import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import CLOCK
@@ -16,7 +17,7 @@ from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.settings import Settings
 from quorum.archive.importers.text_keys import are_symbols
 from quorum.archive.importers.text_layouts import is_prose
-from quorum.archive.importers.text_names import POSSIBLE_KEY
+from quorum.archive.importers.text_names import IN_SOURCE, OF_FORUMS, POSSIBLE_KEY
 from quorum.archive.importers.text_times import TWEET_ADDRESS, ZONE, is_unix
 from quorum.archive.importers.written_times import Written, read_time
 from quorum.archive.layout import TEXT_KINDS
@@ -45,6 +46,10 @@ _OF_OTHERS = re.compile("(?i)user|author|account|profile|join|birth|quote|retwee
 _OF_PERIODS = re.compile("(?i)start|begin|from|since|week|month|quarter|period|fiscal")
 _CLOCK = r"^\D{0,3}\d\d?:\d\d[\d:.]*\D*([+-][\d:]+)?$"
 _LONGEST_TIME = 70
+_REDDIT = r"^https?://([a-z]+\.)?(reddit\.com|redd\.it)/|^/r/\w+/"
+_NAME = r"^(?!http|(?i:true|false|none|nan|image|photo|video|text)$)(?=.*[^\W\d])\w.{1,60}$"
+SPARE_TEXT = "missing texts"
+"""Column that stands in where `text` is blank, such as an article for its summary."""
 
 
 def has_texts(table: pa.Table, settings: Settings) -> bool:
@@ -86,6 +91,9 @@ def text_columns(table: pa.Table, batch: Batch) -> Named:
         raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
     free = free.select([name for name in free.column_names if name not in named.values()])
     named = {"ts": _time(free)} | named | _details(free, kind)
+    if kind == "news":
+        named["source"] = _publisher(free, named, is_forum=is_from_reddit(table, batch))
+        named[SPARE_TEXT] = _spare_text(free, table[named["text"]]) if "text" in named.keys() - told.keys() else ""
     named |= {"key" if field == "symbol" else field: name for field, name in told.items()}
     if named["ts"]:
         named = named | _rest_of_time(free, table[named["ts"]]) | ({CLOCK: told[CLOCK]} if CLOCK in told else {})
@@ -155,14 +163,47 @@ def _details(table: pa.Table, kind: str) -> Named:
     named = {field: _first(_called(flat, names)) for field, names in fields.items()}
     own = [name for name in flat.column_names if not _OF_OTHERS.search(name) and "." not in name]
     named["url"] = named["url"] or _first(name for name in own if mostly(flat[name], r"^https?://\S+$"))
-    if kind == "news" and (_called(flat, ["subreddit"]) or not named["url"]):
-        named["source"] = named["source"] or _first(_called(flat, [*_TWEETS["author"], "subreddit"]))
     keys = _called(table, fields["key"])
     hinted = (name for name in own if re.search("(?i)ticker|symbol", name))
     unnamed = (name for name in own if name.isdigit() and mostly(flat[name], "^[^a-z]*[A-Z]"))
     possible = (*keys, *_called(table, POSSIBLE_KEY.split()), *hinted, *unnamed)
     worded = (name for name in keys if not mostly(table[name], r"^(\d{1,3}|-?\d*\.\d+)$"))
     return named | {"key": _first(name for name in possible if are_symbols(table[name])) or _first(worded)}
+
+
+def is_from_reddit(table: pa.Table, batch: Batch) -> bool:
+    """Return whether the rows are posts on Reddit, whose addresses are often those of the pages they link to."""
+    if _called(table, OF_FORUMS.split()) or re.search("(?i)reddit|wallstreetbets", batch.report.source):
+        return True
+    columns = (column for column in table.columns if is_text(column.type))
+    return any((pc.mean(pc.match_substring_regex(strings(each), _REDDIT)).as_py() or 0) > 1 / 4 for each in columns)
+
+
+def _publisher(table: pa.Table, named: Named, *, is_forum: bool) -> str:
+    """Return the column of those who published the news, or "". In a forum they are users, not the linked sites."""
+    flat = table.select([field.name for field in table.schema if not pa.types.is_nested(field.type)])
+    if is_forum:
+        return _first(_called(flat, [*_TWEETS["author"], "subreddit", "source"]))
+    hinted = (
+        name
+        for name in flat.column_names
+        if name not in named.values()
+        and re.search(f"({'|'.join(IN_SOURCE.split())})(s|_?name|名称|名稱|名|명|사|元)?$", plain(name))
+        and not _OF_OTHERS.search(name)
+        and mostly(flat[name], _NAME)
+    )
+    return named["source"] or _first(hinted) or ("" if named["url"] else _first(_called(flat, _TWEETS["author"])))
+
+
+def _spare_text(table: pa.Table, text: pa.ChunkedArray) -> str:
+    """Return the best column with prose in the rows whose text is blank, or ""."""
+    others = table.select(_called(table, _NEWS["text"]))
+    return _first(_with_prose(others.filter(are_blank(text)))) if others.num_columns else ""
+
+
+def are_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return which cells are null or only whitespace."""
+    return pc.equal(pc.utf8_trim_whitespace(strings(column).fill_null("")), "")
 
 
 def _sampled_times(column: pa.ChunkedArray) -> list[Written]:

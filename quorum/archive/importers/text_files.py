@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import html
 import re
 from codecs import decode
 
@@ -9,16 +10,18 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
-from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.batch import Batch, set_column
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import mostly, strings
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import NO_TEXT
 from quorum.archive.importers.symbols import of_symbol
-from quorum.archive.importers.text_columns import Named, flattened, text_columns
+from quorum.archive.importers.text_columns import SPARE_TEXT, Named, are_blank, flattened, is_from_reddit, text_columns
 from quorum.archive.importers.text_keys import key_of, with_keys
 from quorum.archive.importers.text_times import TWEET_ADDRESS, publication_times
 from quorum.archive.importers.texts import AUTHOR_AND_CONTENT, text_batch
+from quorum.connectors.external_data import printable
+from quorum.connectors.feeds.texts import plain_text
 from quorum.connectors.text_cleaning import LIMITS, address_id
 
 UNKNOWN_SOURCE = "unknown"
@@ -27,6 +30,9 @@ MAX_UNTITLED = 0.01
 MIN_NUMBERED_ROWS = 10
 """Number of rows from which short ids are taken as row numbers, which another file would repeat."""
 _NAME_IN_OBJECT = r"""^\{.*?['"](?:username|screen_name|name|title|displayName)['"]: *(?:'([^']*)'|"([^"]*)").*"""
+_MARKUP = r"(<|&lt;)(/(p|a|b|em|div|span|strong|li)|br ?/?)(>|&gt;)"
+_PLACE = "#place"
+"""Column with each text's index in the table. `ROW` cannot serve, since a row of the file may have several texts."""
 _SITE = r"^https?://(?:www\.)?(?P<author>[^/?#@]+)(?:[/?#]|$)"
 
 
@@ -35,6 +41,9 @@ def read_texts(table: pa.Table, batch: Batch) -> Batch:
     batch.settings = replace(batch.settings, symbol=",".join(map(key_of, batch.settings.symbol.split(","))))
     table = flattened(table)
     named = text_columns(table, batch)
+    if spare := named.pop(SPARE_TEXT, ""):
+        text = strings(table[named["text"]])
+        table = set_column(table, named["text"], pc.if_else(are_blank(text), strings(table[spare]), text))
     table = _without_blanks(table, named, batch)
     picked = _with_content({ROW: table[ROW]} | {field: table[name] for field, name in named.items()}, batch.kind)
     picked["ts"] = publication_times(picked, named.get("ts", ""), batch)
@@ -42,8 +51,21 @@ def read_texts(table: pa.Table, batch: Batch) -> Batch:
         content = AUTHOR_AND_CONTENT[batch.kind][1]
         received = {"ts": picked["observed_at"], content: picked[content]}
         picked["observed_at"] = publication_times(received, named["observed_at"], batch)
-    picked |= {"id": _ids(picked, batch), AUTHOR_AND_CONTENT[batch.kind][0]: _authors(picked, batch)}
-    return text_batch(of_symbol(with_keys(picked, batch), batch), batch)
+    authors = _authors(picked, batch, "reddit.com" if is_from_reddit(table, batch) else "")
+    picked |= {"id": _ids(picked, batch), AUTHOR_AND_CONTENT[batch.kind][0]: authors}
+    picked[_PLACE] = pa.chunked_array([range(len(table))], pa.int64())
+    picked = of_symbol(with_keys(picked, batch), batch)
+    batch.report.copies = len(picked[_PLACE]) - len(pc.unique(picked[_PLACE]))
+    return text_batch(_without_undated(picked, table, named.get("ts") or named["url"], batch), batch)
+
+
+def _without_undated(picked: Picked, table: pa.Table, name: str, batch: Batch) -> Picked:
+    """Drop and count texts without a time, quoting the file's column `name`."""
+    undated = table.select([ROW, name]).take(picked[_PLACE].filter(picked["ts"].is_null()))
+    for row, cell in zip(undated[ROW].to_pylist(), undated[name].to_pylist(), strict=True):
+        reason, shown = ("cannot be read", f": {cell!r}") if cell else ("is empty", "")
+        batch.report.drop(f"the time in {printable(name)} {reason}", 1, f"row {row}{shown}")
+    return {field: column.filter(picked["ts"].is_valid()) for field, column in picked.items()}
 
 
 def _without_blanks(table: pa.Table, named: Named, batch: Batch) -> pa.Table:
@@ -63,12 +85,24 @@ def _with_content(picked: Picked, kind: str) -> Picked:
     if kind == "tweets" and "title" in content:
         content = {"text": pc.utf8_trim_whitespace(pc.binary_join_element_wise(*content.values(), "\n"))}
     elif kind == "news":
+        content = {field: _without_markup(column) for field, column in content.items()}
         title, text = content.get("title"), content.get("text")
         if title is None or (text is not None and (pc.mean(pc.equal(title, "")).as_py() or 0) > MAX_UNTITLED):
             start, rest = (pc.utf8_slice_codeunits(text, *span) for span in ((0, LIMITS["title"]), (LIMITS["title"],)))
             is_untitled = True if title is None else pc.equal(title, "")
             content = {"title": pc.if_else(is_untitled, start, title), "text": pc.if_else(is_untitled, rest, text)}
     return {field: column for field, column in picked.items() if field != "title"} | content
+
+
+def _without_markup(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return texts in which HTML, escaped or not, is reduced to its words, as feeds do."""
+    if not pc.any(is_html := pc.match_substring_regex(column, _MARKUP)).as_py():
+        return column
+    texts = [
+        plain_text(text if "<" in text else html.unescape(text)) if has_tags else text
+        for text, has_tags in zip(column.to_pylist(), is_html.to_pylist(), strict=True)
+    ]
+    return pa.chunked_array([texts], pa.string())
 
 
 def _unquoted(column: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -101,13 +135,16 @@ def _ids(picked: Picked, batch: Batch) -> pa.ChunkedArray:
     return pa.chunked_array([own], pa.string())
 
 
-def _authors(picked: Picked, batch: Batch) -> pa.ChunkedArray:
-    """Return each row's author or publisher. Without one and without `--source`, its address may tell."""
+def _authors(picked: Picked, batch: Batch, forum: str) -> pa.ChunkedArray:
+    """Return each row's author or publisher. Without one and without `--source`, it is the forum or the address."""
     field, absent = AUTHOR_AND_CONTENT[batch.kind][0], pa.chunked_array([pa.nulls(len(picked[ROW]))])
     authors = pc.replace_substring_regex(strings(picked.get(field, absent)).fill_null(""), _NAME_IN_OBJECT, r"\1\2")
-    is_blank = pc.equal(pc.utf8_trim_whitespace(authors), "")
+    is_blank = are_blank(authors)
     if batch.settings.source or not (blank := pc.sum(is_blank).as_py()):
         return authors
+    if forum:
+        batch.note(f"{blank:,} posts name no author, so it is stored as {forum} (--source)")
+        return pc.if_else(is_blank, forum, authors)
     found = pc.extract_regex(strings(picked.get("url", absent)), _SITE if batch.kind == "news" else TWEET_ADDRESS)
     default = f"the one in their address, or else {UNKNOWN_SOURCE}" if found.null_count < len(found) else UNKNOWN_SOURCE
     batch.note(f"{blank:,} texts name no {field}, so it is stored as {default} (--source)")

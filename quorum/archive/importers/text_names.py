@@ -18,6 +18,13 @@ SOURCE = """
     publication outlet press src 文章来源 来源 來源 媒体 配信元 언론사 정보제공 출처 источник quelle fuente fonte kaynak
     sumber nguồn
 """
+IN_SOURCE = """
+    source publisher provider broker institution agency newspaper journal media medium channel org_?s?name 机构 機構
+    券商 来源 來源 媒体 媒體 出处 出處 提供 発行 新聞社 メディア 언론 매체 신문 증권사 기관 издание агентство zeitung
+    herausgeber medio periódico periodico jornal veículo veiculo portal testata gazete źródło
+"""
+"""Patterns in the name of a column that has the publishers only if its values look like names."""
+OF_FORUMS = "subreddit selftext upvote_ratio comms_num link_flair_text"
 AUTHOR = """
     author author_username user_screen_name user_username screen_name handle username user user_name author_name
     作者 用户名 用户昵称 投稿者 작성자 글쓴이 автор autor auteur usuario user_id author_id

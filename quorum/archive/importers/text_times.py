@@ -36,6 +36,7 @@ TWITTER_EPOCH_MS, TWITTER_COUNTER_BITS = 1_288_834_974_657, 22
 MAX_MIDNIGHTS = 0.05
 """Share of rows that may really be from midnight. Of times rounded to the hour, 4 % are."""
 MIN_WITNESSES = 10
+NIGHT_HOURS = range(1, 6)
 _UNIX = r"^([1-9]\d{8,9}(\d{3}){0,3}(\.\d+)?|1(\.\d+)?e\+\d+)$"
 _ZONES_OF_SCRIPTS = {
     "[\uac00-\ud7af]": "Asia/Seoul",
@@ -159,14 +160,23 @@ def _assumed_zone(picked: Picked, name: str, local: Ints, batch: Batch) -> tuple
     for word in re.findall("[A-Z]{2,}", name.upper()):
         if word in ZONES and plain(name) != "created_utc":  # Reddit's name survives a conversion to local time
             return ZONES[word], ", as the header says"
-    hours = local % NS_PER_DAY // NS_PER_HOUR
-    has_quiet_nights = len(set(hours)) >= MIN_WITNESSES and np.isin(hours, range(1, 6)).mean() < 1 / 10
     for script, zone in _ZONES_OF_SCRIPTS.items():
         if mostly(picked["title" if "title" in picked else "text"], script):
-            if has_quiet_nights or not name.isascii():
+            if not name.isascii() or _has_quiet_nights(local, zone):
                 return zone, ", where their language is spoken"
             return "UTC", f", which delays them if they are in {zone}"
     return DEFAULT_ZONE, ", which delays them if they are in UTC or any other zone east of it"
+
+
+def _has_quiet_nights(local: Ints, zone: str) -> bool:
+    """Return whether few times are at night, although they cover the day or, if in UTC, would mostly be at night."""
+    local = np.unique(local)
+    if len(local) < MIN_WITNESSES:
+        return False
+    offset = local - _in_utc(local, zone)
+    hours, hours_if_utc = (each % NS_PER_DAY // NS_PER_HOUR for each in (local, local + offset))
+    is_telling = len(set(hours)) >= MIN_WITNESSES or np.isin(hours_if_utc, NIGHT_HOURS).mean() > 1 / 2
+    return bool(is_telling and np.isin(hours, NIGHT_HOURS).mean() < 1 / 10)
 
 
 def _times_in_ids(picked: Picked) -> Ints:

@@ -28,7 +28,7 @@ def text_batch(picked: Picked, batch: Batch, first_key: FirstKey | None = None) 
     `first_key` remembers, across the tables of one file, the first key of each id.
     """
     settings, rows, (author, _) = batch.settings, len(picked[ROW]), AUTHOR_AND_CONTENT[batch.kind]
-    batch.report.rows_read = rows + batch.report.rows_dropped
+    batch.report.rows_read = rows + batch.report.rows_dropped - batch.report.copies
     batch.used.add("key")
     if not settings.key and "key" not in picked:
         raise ArchiveError("the file has no keys; set --key, as in --key BTC, or --map key=COLUMN")

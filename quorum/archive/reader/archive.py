@@ -244,7 +244,7 @@ class Archive:
         has_series = may_read_series(book)
         for each in (each for each in book.instruments if each.traded):
             is_read = {"funding": each.kind == "perpetual", "actions": each.kind == "spot", "series": has_series}
-            for key in (each.id, base_of(each.id)):
+            for key in dict.fromkeys((each.id, base_of(each.id), base_of(each.id).rsplit(".", 1)[0])):
                 has_readers = bool(book.analysts.models) and key in (book.text.keys or (key,))
                 for kind in sorted(extras.get(key, ())):
                     if not is_read.get(kind, has_readers):

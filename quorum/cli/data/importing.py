@@ -291,7 +291,8 @@ def _line(report: Report) -> str:
     if not report.rows_read:
         return f"{printable(report.source)}: {'no corporate actions' if report.kind == 'actions' else 'empty'}, skipped"
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
-    rows = f"{report.rows_kept:,} of {report.rows_read:,} rows kept, {report.rows_dropped:,} dropped{outside}"
+    total = report.rows_read + report.copies
+    rows = f"{report.rows_kept:,} of {total:,} rows kept, {report.rows_dropped:,} dropped{outside}"
     return f"{printable(report.source)}: {_recognized(report)}; {rows}, {report.first} to {report.last}"
 
 
@@ -316,7 +317,11 @@ def _fate(report: Report, into: Path, *, dry: bool) -> str:
 def _rows(report: Report) -> Iterator[tuple[str, str]]:
     yield "recognized", _recognized(report)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
-    yield "rows", f"{report.rows_read:,} read, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}"
+    copies = f", {report.copies:,} added for further symbols" if report.copies else ""
+    yield (
+        "rows",
+        f"{report.rows_read:,} read{copies}, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}",
+    )
     for reason, dropped in report.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
     yield "span", f"{report.first} to {report.last}"

@@ -14,7 +14,7 @@ import msgspec
 from quorum.archive.instruments.definition import Definition, value_of
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
-from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, base_of, by_text_key
+from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, by_text_key, text_keys_of
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.currencies import conversion, currency_of, money_of, pair_of
 from quorum.schemas.errors import ArchiveError, BookError
@@ -65,7 +65,8 @@ class Fitted(NamedTuple):
     @property
     def keys(self) -> tuple[str, ...]:
         """Keys of the texts to use; empty uses all."""
-        symbols = tuple(dict.fromkeys(base_of(each["id"]) for each in self.instruments if each.get("traded", True)))
+        traded = (each["id"] for each in self.instruments if each.get("traded", True))
+        symbols = tuple(dict.fromkeys(key for each in traded for key in text_keys_of(each)[1:]))
         return symbols if self.text_keys is None else self.text_keys
 
 

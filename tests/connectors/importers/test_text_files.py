@@ -152,7 +152,16 @@ def test_a_chinese_table_has_the_time_of_china(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("name", "key"),
-    [("7203.T_news", "7203.T"), ("$AAPL", "AAPL"), ("BTC-USD", "BTC"), ("CNBC_2020", "market"), ("my_news", "market")],
+    [
+        ("7203.T_news", "7203.T"),
+        ("$AAPL", "AAPL"),
+        ("BTC-USD", "BTC"),
+        ("CNBC_2020", "market"),
+        ("my_news", "market"),
+        ("nvda_news", "NVDA"),
+        ("Msft", "MSFT"),
+        ("AP_news", "market"),
+    ],
 )
 def test_the_name_of_a_file_may_tell_its_symbol(tmp_path: Path, name: str, key: str) -> None:
     assert stored(tmp_path, f"date,title\n{NOON},{STORY}\n", f"{name}.csv")[0]["key"] == key
@@ -180,3 +189,47 @@ def test_without_a_certain_time_nothing_is_written(tmp_path: Path, name: str, wr
     with pytest.raises(ArchiveError, match=option):
         stored(tmp_path, f"{name},title\n{written},{STORY}\n")
     assert not (tmp_path / "archive").exists()
+
+
+@pytest.mark.parametrize(
+    ("words", "keys"),
+    [
+        ("Revenue ($B) of $ACME", "ACME"),
+        ("$X billion for a plant", "market"),
+        ("I keep $X in $CAD and $XXXX at home", "market"),
+        ("$X rises and so does $C", "C X"),
+        ("Watch $ACME $M today", "ACME M"),
+    ],
+)
+def test_an_amount_is_not_a_cashtag(tmp_path: Path, words: str, keys: str) -> None:
+    assert sorted(row["key"] for row in stored(tmp_path, f"date,title\n{NOON},{words}\n")) == keys.split()
+
+
+@pytest.mark.parametrize(("name", "source"), [("author", "ann"), ("domain", "reddit.com")])
+def test_a_post_is_not_credited_to_the_site_it_links_to(tmp_path: Path, name: str, source: str) -> None:
+    content = f"date,title,url,{name}\n{NOON},{STORY},https://i.redd.it/1,ann\n{NOON},{OTHER},https://wire/1,ann\n"
+    assert [row["source"] for row in stored(tmp_path, content)] == [source, source]
+
+
+@pytest.mark.parametrize("name", ["机构", "研究机构名称", "증권사", "Broker Name", "media"])
+def test_publishers_may_use_the_same_title(tmp_path: Path, name: str) -> None:
+    found = stored(tmp_path, f"date,title,{name}\n{NOON},{STORY},North\n{NOON},{STORY},South\n")
+    assert sorted(row["source"] for row in found) == ["North", "South"]
+
+
+def test_the_article_stands_in_for_a_blank_summary(tmp_path: Path) -> None:
+    article = f"&lt;p&gt;{OTHER}&lt;/p&gt;"
+    found = stored(tmp_path, f"date,title,summary,content\n{NOON},One,{STORY},{article}\n{NOON},Two,,{article}\n")
+    assert {row["title"]: row["text"] for row in found} == {"One": STORY, "Two": OTHER}
+
+
+@pytest.mark.parametrize("hour", [20, 12])
+def test_chinese_times_are_local_if_utc_would_put_them_at_night(tmp_path: Path, hour: int) -> None:
+    lines = "".join(f"2020-07-17 {hour}:0{minute},公司发布年度报告{minute}\n" for minute in range(10))
+    assert stored(tmp_path, f"date,title\n{lines}")[0]["at"] == NOON
+
+
+@pytest.mark.parametrize("cell", ["", "soon"])
+def test_a_refusal_names_the_files_own_column_of_times(tmp_path: Path, cell: str) -> None:
+    with pytest.raises(ArchiveError, match=f"pubDate.*row 2.*{cell}"):
+        stored(tmp_path, json.dumps([{"pubDate": at, "title": STORY} for at in (NOON, cell)]))

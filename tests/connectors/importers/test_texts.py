@@ -82,7 +82,7 @@ def test_a_text_that_lists_several_symbols_is_stored_for_each(tmp_path: Path, li
         tmp_path, Settings(kind="tweets", source="s"), {"id": "1", "symbol": listed, "text": "x"}
     )
     assert [(row["id"], row["key"]) for row in found] == [("1", "AAPL"), ("1/MSFT", "MSFT")]
-    assert (report.rows_read, report.rows_kept) == (2, 2)
+    assert (report.rows_read, report.copies, report.rows_kept) == (1, 1, 2)
 
 
 @pytest.mark.parametrize(("zone", "hours"), [("UTC", 0), ("", 5)])
@@ -123,7 +123,7 @@ def test_truncates_long_texts_and_drops_empty_ones(tmp_path: Path) -> None:
 def test_of_texts_with_the_same_id_only_repetitions_are_dropped(tmp_path: Path) -> None:
     found, report = import_texts(tmp_path, TWEETS, *({"id": "1", "text": text} for text in ("x", "x", "other")))
     assert [row["text"] for row in found] == ["x", "other"]
-    assert report.dropped["exact duplicate of an earlier row"].example == "row 2: 1, as row 1"
+    assert report.dropped["exact duplicate of an earlier row"].example == "row 2: 1; row 1 is kept"
 
 
 def test_missing_ids_are_derived_from_the_text_or_the_url(tmp_path: Path) -> None:
@@ -150,4 +150,4 @@ def test_kept_texts_are_valid_and_every_row_is_counted(
         )
         for row in found:
             check(msgspec.convert(row, kind))
-        assert report.rows_read == report.rows_kept + report.rows_dropped == len(texts)
+        assert report.rows_read + report.copies == report.rows_kept + report.rows_dropped == len(texts)

@@ -14,6 +14,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.archive.column_checks import Ints
 from quorum.archive.layout import SCHEMAS, encoded
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.parquet import read_parquet
@@ -40,7 +41,7 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
     new = pa.concat_tables([plain.empty_table().drop_columns("source"), *tables.values()]).combine_chunks()
     sources = np.repeat(np.arange(len(tables)), [len(each) for each in tables.values()])
     years = pc.year(new["observed_at"].cast(pa.timestamp("ns"))).to_numpy()
-    places = {f"{kind}/year={year}/{shared_file(kind)}": np.flatnonzero(years == year) for year in np.unique(years)}
+    places = {f"{kind}/year={year}/{shared_file(kind)}": np.flatnonzero(years == year) for year in _distinct(years)}
     counts, files = Counter[str](), dict[str, bytes]()
     store.create(".lock", b"")
     with (root / ".lock").open("rb") as lock:
@@ -51,7 +52,7 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
             if not (len(own) or pc.any(pc.is_in(read_rows(store, key, ["source"])[0], replaced)).as_py()):
                 continue
             rows = new.take(own).append_column("source", replaced.take(sources[own]))
-            counts.update(replaced.take(np.unique(sources[own])).to_pylist())
+            counts.update(replaced.take(_distinct(sources[own])).to_pylist())
             if key in known:
                 old = read_rows(store, key, plain.names).cast(plain)
                 rows = pa.concat_tables([rows, old.filter(pc.invert(pc.is_in(old["source"], replaced)))])
@@ -60,6 +61,11 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
         for key in (key for key, data in files.items() if not data):
             store.delete(key)
     return counts
+
+
+def _distinct(numbers: Ints) -> Ints:
+    """Return small natural numbers in order, each once. Counting them is much faster than `np.unique`."""
+    return np.flatnonzero(np.bincount(numbers))
 
 
 def read_rows(store: Store, key: str, columns: list[str] | None = None) -> pa.Table:

@@ -90,6 +90,10 @@ class _PlainDefaults(Command):
         kind = param.type_descriptor
         if kind.annotation is Path and isinstance(value, str):
             return coerce_cli_path(Path(value), kind.parameter_info, path_type=Path, param=param, ctx=ctx)
+        if kind.annotation == list[Path] and isinstance(value, tuple | list) and value:
+            return [
+                coerce_cli_path(Path(each), kind.parameter_info, path_type=Path, param=param, ctx=ctx) for each in value
+            ]
         is_choice = type(value) is str and value in get_args(kind.annotation)
         if is_choice or (kind.annotation in (str, bool) and type(value) is kind.annotation):
             return value

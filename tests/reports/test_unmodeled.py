@@ -349,3 +349,10 @@ def test_holidays_and_nights_are_no_gaps(tmp_path: Path, clocks: list[str], miss
     import_bars(tmp_path, "ACME@XNYS", times[:2] + times[2 + missing :], FLAT * 7)
     (series,) = json.loads(quorum("data", "check", tmp_path / "archive", "--json").out)["series"]
     assert series["gaps"]["missing"] == missing
+
+
+@pytest.mark.parametrize(("resumed", "is_hole"), [("2024-02-19", False), ("2024-02-26", True)])
+def test_long_holidays_are_no_hole_in_the_prices(tmp_path: Path, resumed: str, *, is_hole: bool) -> None:
+    days = dates("2024-02-02", 5, weekdays=True) + dates(resumed, 5, weekdays=True)
+    import_bars(tmp_path, STOCK, days, FLAT, "--define", "calendar=XSHG")
+    assert ("time without prices" in str(summary_of(write_book(tmp_path, [STOCK]))["caveats"])) == is_hole

@@ -12,7 +12,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, fields_among, plain
+from quorum.archive.importers.column_names import CLOCKS, OHLC, SYNONYMS, affixed_prices, fields_among, plain
 from quorum.archive.importers.column_types import floats, mostly, strings, times
 from quorum.archive.importers.dates import TIME_OF_DAY, as_iso
 from quorum.archive.importers.headerless import named_by_values, time_column
@@ -75,7 +75,7 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
         if wanted == TOPIC_FOLDERS[kind] or (wanted == "auto" and kind not in ("series", *TEXT_KINDS))
     ]
     found = {"bars": bars} if are_bars and "bars" in kinds else {kind: _named(kind, table, told) for kind in kinds}
-    kind = max(found, key=lambda each: (_is_complete(each, found[each]), len(found[each].keys() & REQUIRED[each])))
+    kind = max(found, key=lambda each: _fit(each, found[each]))
     are_closes = not are_bars and _are_closes(table, found, batch)
     kind = "bars" if are_closes else kind
     batch.report.kind, named = kind, found[kind]
@@ -141,6 +141,15 @@ def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:
     return {field: name for field, name in named.items() if name} | told
 
 
+def _fit(kind: str, named: dict[str, str]) -> tuple[bool, int]:
+    """Return how well columns fit a kind of row. A volume is no sign of trades, because bars have one too."""
+    telling = [
+        field for field in REQUIRED[kind] if field in named and plain(named[field]) not in SYNONYMS["bars"]["volume"]
+    ]
+    is_complete = _is_complete(kind, named)
+    return is_complete, len(named.keys() & REQUIRED[kind] if is_complete else telling)
+
+
 def _is_complete(kind: str, named: dict[str, str]) -> bool:
     if kind == "actions":
         return not named.keys().isdisjoint(("action", "dividend", "split"))
@@ -151,13 +160,20 @@ def _is_complete(kind: str, named: dict[str, str]) -> bool:
 
 
 def _in_rows(table: pa.Table, bars: dict[str, str], told: dict[str, str], batch: Batch) -> pa.Table:
-    """Return a table that has columns for each symbol with rows for each instead. Other tables stay as they are."""
+    """Return a table that has columns for each symbol with rows for each instead, and prices under plain names."""
     wanted = batch.settings.kind
     is_market = table.num_columns > MANY_COLUMNS  # among so many tickers, some are bound to be O, H, L and C
     if wanted not in ("auto", "bars") or (_is_complete("bars", bars) and not is_market):
         return table
     if not _is_complete("bars", bars) and (rows := stacked(table, has_close=_has_close(bars))) is not table:
         return rows
+    if (
+        bars.keys().isdisjoint(OHLC)
+        and not _is_complete("bars", bars)
+        and (prices := affixed_prices(table.column_names))
+    ):
+        batch.note(f"prices are taken from {printable(', '.join(prices))} (--map)")
+        return table.rename_columns(prices)
     is_other = any(_is_complete(kind, _named(kind, table, told)) for kind in _OF_MARKETS)
     if (is_other and not is_market) or told.keys() - {"ts"} or not (time := told.get("ts") or time_column(table)):
         return table

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
+from collections.abc import Iterable
 from functools import lru_cache
 
 from quorum.archive.importers import text_names
@@ -40,6 +42,8 @@ _PRICES = {
         nav net_asset_value 单位净值 基準価額""",  # noqa: RUF001
 }
 OHLC = tuple(_PRICES)
+_DERIVED = re.compile("time|date|pre|next|lag|ret|pct|ch(an)?g|diff|log|norm|scaled|ratio|vol|size")
+"""Words that make a column something other than a price of its own bar, as in `HighTime` and `LogClose`."""
 _VOLUME = """
     volume v tickvol tick_volume tickqty vol total_volume totalvolume volumefrom base_volume ttl_trd_qnty tottrdqty
     ttltradgvol total_traded_quantity shares_traded no_of_shares 成交量 成交股數 出来高 거래량
@@ -58,6 +62,7 @@ _BARS = {
         for p in OHLC
     },
     "volume": _VOLUME,
+    "pre_close": "pre_close 前收盘 前收盘价",
     "dividend": "dividends dividend dividend_amount divcash ex_dividend",
     "capital_gain": "capital_gains",
     "split": "stock_splits splits split split_coefficient splitfactor split_ratio",
@@ -143,6 +148,19 @@ def fields_among(kind: str, columns: tuple[str, ...]) -> tuple[tuple[str, str], 
         (field, next((each for name in names for each in (name, name.replace("_", "")) if each in columns), ""))
         for field, names in SYNONYMS[kind].items()
     )
+
+
+def affixed_prices(columns: Iterable[str]) -> dict[str, str]:
+    """Return the price in each of four columns such as `OpenFixed` or `MidHigh`, if there is just one such set."""
+    sets: dict[str, dict[str, str]] = defaultdict(dict)
+    for name in columns:
+        for price in OHLC:
+            if plain(name).startswith(price) or plain(name).endswith(price):
+                sets[plain(name).replace(price, "", 1)][name] = price
+    whole = [
+        each for affix, each in sets.items() if sorted(each.values()) == sorted(OHLC) and not _DERIVED.search(affix)
+    ]
+    return whole[0] if len(whole) == 1 else {}
 
 
 @lru_cache(4_096)

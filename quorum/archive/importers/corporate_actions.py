@@ -21,15 +21,20 @@ from msgspec.structs import replace
 
 from quorum.archive.column_checks import Floats, Mask
 from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.clues import shared_calendar
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import is_text, strings, times
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import NO_ROWS, ROW
 from quorum.archive.importers.symbols import instruments, of_symbol
+from quorum.archive.instruments.names import METALS, of_instrument
+from quorum.archive.instruments.stated import stated_facts
+from quorum.archive.instruments.trading_hours import bars_between
 from quorum.archive.layout import SCHEMAS, by_value
 from quorum.connectors.external_data import printable, utc
 from quorum.schemas.base import NS_PER_DAY, market_id
 from quorum.schemas.checks import EARLIEST_NS, check
+from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.actions import ActionKind, ActionTaken
 
@@ -42,6 +47,11 @@ CLEAR_SPLIT = 1.15
 NEAR_SPLIT_BARS = 30
 FLOAT_NOISE = 2e-5
 """Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
+CHINA, FEN = "XSHG", 0.01
+"""The calendar and the tick of the exchanges that publish a previous close without the day's dividends and rights."""
+LEAST_BONUS = 1.09
+"""Smallest ratio by which such a close tells bonus shares, which mostly are one or more for ten."""
+_NOT_SHOWN = "the file does not show whether its prices are adjusted for splits and dividends"
 _STORED = SCHEMAS["actions"].set(1, pa.field("key", pa.string()))
 
 
@@ -113,7 +123,7 @@ def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
     Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its closes by them.
     It also misdates real ones by a day, so a fall by most of one in the bar before or after counts too.
     """
-    falls = np.pad(before - low, 1)
+    falls = np.concatenate(([0], before - low, [0]))
     return (paid > before / 10) & (falls[1:-1] < paid / 4) & (np.fmax(falls[:-2], falls[2:]) < paid * 0.75)
 
 
@@ -166,6 +176,8 @@ def actions_of(batch: Batch) -> pa.Table:
     elif is_adjusted:
         for key in batch.report.keys:
             note_actions_known(key, batch)
+    elif "pre_close" in table.column_names and batch.report.interval_ns == NS_PER_DAY:
+        table = _table(_of_previous_closes(batch), batch)
     if "action" not in table.column_names:
         return NO_ROWS
     batch.report.actions = dict(sorted(Counter(table["action"].to_pylist()).items()))
@@ -175,6 +187,14 @@ def actions_of(batch: Batch) -> pa.Table:
 def note_actions_known(key: str, batch: Batch) -> None:
     """Note that a source accounts for all dividends and splits of an instrument, so that a replay asks for none."""
     batch.report.unmodeled.setdefault(key, {}).update({"dividends": [], "jumps": []})
+
+
+def has_no_actions(key: str, batch: Batch) -> bool:
+    """Return whether an instrument is known to be a future, an index or a metal, which neither pay nor split."""
+    kind = of_instrument(key, batch.clues[key].facts | stated_facts(batch.settings.define)).get("kind")
+    if kind is None or kind.origin == "assumed":
+        return False
+    return kind.value in ("future", "index") or (kind.value == "forex" and pair_of(key)[0] in METALS)
 
 
 # Lists
@@ -230,24 +250,30 @@ def _told(key: str, at: int, action: str, text: str) -> Told:
 
 
 def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
-    """Say whether daily closes are adjusted. Those that are finer than any exchange quotes them have been computed."""
-    close = columns["close"].to_numpy(zero_copy_only=False)
-    if "dividend" in columns and len(paid := np.flatnonzero(columns["dividend"].to_numpy() > 0)) and paid[-1]:
-        close = close[: paid[-1]]  # later ones are never adjusted
-    with np.errstate(all="ignore"):
-        is_computed = np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3  # some are 32-bit floats
+    """Say whether daily closes are adjusted."""
     is_known = not is_own or batch.vendor.name == "Yahoo"  # yfinance drops `Adj Close` when it adjusts
-    if (is_own and "adjusted_close" in columns) or (columns.keys() & ACTIONS[1:3] and not (is_computed or is_known)):
+    if (is_own and "adjusted_close" in columns) or (
+        columns.keys() & ACTIONS[1:3] and not (is_known or _are_computed(columns))
+    ):
         batch.report.prices = "unadjusted"
         batch.note("prices are not adjusted for dividends, so a replay pays those that the file shows")
     elif batch.vendor.is_raw:
         batch.report.prices = "raw"
         batch.note("prices are as they were traded, so a replay applies the corporate actions that you import")
-    elif is_computed or is_known:
+    elif is_known or _are_computed(columns):
         batch.report.prices = "adjusted"
         batch.note(f"prices {'are' if is_known else 'look'} adjusted for splits or dividends, so a replay applies none")
     else:
-        batch.note("the file does not show whether its prices are adjusted for splits and dividends")
+        batch.note(_NOT_SHOWN)
+
+
+def _are_computed(columns: Picked) -> bool:
+    """Return whether closes are finer than any exchange quotes them."""
+    close = columns["close"].to_numpy(zero_copy_only=False)
+    if "dividend" in columns and len(paid := np.flatnonzero(columns["dividend"].to_numpy() > 0)) and paid[-1]:
+        close = close[: paid[-1]]  # later ones are never adjusted
+    with np.errstate(all="ignore"):
+        return bool(np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3)  # some are 32-bit floats
 
 
 def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
@@ -257,7 +283,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     shown = {name: np.where(np.isfinite(column), column, 0.0) for name, column in read.items()}
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
     paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
-    starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
+    starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:])
     differs, is_stated = np.zeros(len(starts), np.bool_), (ratios != 0) & (ratios != 1)
     is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
     if has_adjusted:
@@ -285,7 +311,7 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     unreal = ~is_stated & (close[:-1] > 0) & is_unreal(worth, close[:-1], bars["low"].to_numpy()[1:])
     unreal &= ~is_long | (worth > close[:-1] / 3)  # a month's rise can hide less
     paid, ratios = np.where(unreal, 0, paid), np.where(unreal, 0, ratios)
-    if times := [starts[i] for i in np.flatnonzero(differs | unreal)]:
+    if times := starts[differs | unreal].tolist():
         noted[key]["doubtful"] = times
         batch.note(f"{key}: the price or its adjustment contradicts {len(times)} dividends; check {utc(times[0])[:10]}")
     splits = np.flatnonzero((ratios > 0) & (ratios != 1)).tolist() if batch.vendor.name != "Yahoo" else []
@@ -293,10 +319,44 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     clear = {i: shows_split(falls[i], ratios[i]) for i in splits if has_adjusted or is_clear(ratios[i])}
     for i in splits:
         if i not in clear and len(set(clear.values())) != 1:
-            noted[key].setdefault("unchecked", []).append(starts[i])
+            noted[key].setdefault("unchecked", []).append(starts.item(i))
         if clear.get(i, not clear or any(clear.values())):
-            yield Told(key, starts[i], "split", simplest(float(ratios[i])))
-    yield from (Told(key, starts[i], "dividend", float(paid[i])) for i in np.flatnonzero(paid > 0))
+            yield Told(key, starts.item(i), "split", simplest(float(ratios[i])))
+    yield from (Told(key, starts.item(i), "dividend", paid.item(i)) for i in np.flatnonzero(paid > 0))
+
+
+def _of_previous_closes(batch: Batch) -> list[Told]:
+    """Return the actions that the `pre_close` of Chinese stocks shows."""
+    if shared_calendar(batch) != CHINA:
+        return []
+    stocks = ((key, bars) for key, bars in by_value(batch.table, "key") if not has_no_actions(key, batch))
+    told = [each for key, bars in stocks for each in _ex_rights(key, bars, batch)]
+    if told:
+        batch.report.prices = batch.report.prices or "unadjusted"
+        batch.report.notes = [note for note in batch.report.notes if note != _NOT_SHOWN]
+        batch.note("where pre_close is below the last close, a replay books a dividend or a split of that worth")
+    return told
+
+
+def _ex_rights(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
+    """Yield what explains each `pre_close` that is below the close before it.
+
+    After days without a bar it may be the close of a row that the file lacks, so such a day is only noted.
+    """
+    opened, last, stated = bars["number"].to_numpy(), bars["close"].to_numpy()[:-1], bars["pre_close"].to_numpy()[1:]
+    fens = np.where(stated > 0, np.round((last - stated) / FEN), 0)
+    if not (np.abs(fens) > 1).any() or np.count_nonzero(fens) > 1 + len(fens) / 10:  # both are adjusted, or only one
+        return
+    is_action = (fens > 0) & (bars_between(CHINA, opened, NS_PER_DAY) == 0)
+    starts = np.maximum(bars["observed_at"].to_numpy()[:-1], opened[1:])
+    if unexplained := starts[(fens != 0) & ~is_action].tolist():
+        batch.report.unmodeled.setdefault(key, {})["ex-rights"] = unexplained
+    for i in np.flatnonzero(is_action):
+        note_actions_known(key, batch)
+        if (ratio := float(last[i] / stated[i])) > LEAST_BONUS:
+            yield Told(key, int(starts[i]), "split", simplest(ratio, FEN / 2 / stated[i]))
+        else:
+            yield Told(key, int(starts[i]), "dividend", round(float(last[i] - stated[i]), 6))
 
 
 def _unadjusted_splits(bars: pa.Table) -> list[int]:

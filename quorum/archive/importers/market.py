@@ -15,7 +15,7 @@ from quorum.archive.importers.clues import of_rows
 from quorum.archive.importers.column_mapping import LEVEL, Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.column_types import booleans, floats, integers, sides, times
-from quorum.archive.importers.corporate_actions import ACTIONS, note_adjustment
+from quorum.archive.importers.corporate_actions import ACTIONS, has_no_actions, note_actions_known, note_adjustment
 from quorum.archive.importers.file_names import symbol_in
 from quorum.archive.importers.numbers import is_blank, numbers
 from quorum.archive.importers.order_book import quotes_of_changes
@@ -31,7 +31,7 @@ _SIDES = tuple(f"{side}_{price}" for side in ("bid", "ask") for price in OHLC)
 _PRICES = ("price", "bid", "ask", *OHLC, *_SIDES, *(f"adjusted_{price}" for price in OHLC))
 _SIZES = {"bars": ("volume",), "quotes": ("bid_size", "ask_size")}
 """Columns that are 0 where a file lacks them."""
-_VALUES = {*_PRICES, *ACTIONS, "rate", "size", "volume", "bid_size", "ask_size"}
+_VALUES = {*_PRICES, *ACTIONS, "pre_close", "rate", "size", "volume", "bid_size", "ask_size"}
 
 
 def market_batch(picked: Picked, batch: Batch) -> Batch:
@@ -51,11 +51,7 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     if kind == "bars":
         columns |= bar_times(picked, written, batch, subject)
         columns |= bar_prices(columns, picked, batch)
-        is_money = is_pair and any(is_coin(key) or pair_of(key)[0] in NATIONAL for key in keys.dictionary.to_pylist())
-        if stated := batch.settings.define.get("prices"):
-            batch.report.prices = cast("Adjustment", stated.lower())
-        elif (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]:
-            note_adjustment(columns, batch, is_own="close" in picked)
+        _judge_adjustment(columns, batch, is_pair=is_pair, is_own="close" in picked)
     else:
         columns |= event_times(picked, batch, subject)
     if "depth" in picked:
@@ -73,6 +69,19 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
         batch.note("no id in the source: rows are numbered by time, and duplicates cannot be detected")
     batch.table = pa.table(columns)
     return batch
+
+
+def _judge_adjustment(columns: Picked, batch: Batch, *, is_pair: bool, is_own: bool) -> None:
+    """Report whether bars are adjusted for corporate actions, if their instruments can have any."""
+    exempt = [key for key in batch.clues if has_no_actions(key, batch)]
+    for key in exempt:
+        note_actions_known(key, batch)
+    is_money = is_pair and any(is_coin(key) or pair_of(key)[0] in NATIONAL for key in batch.clues)
+    may_show = (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]
+    if stated := batch.settings.define.get("prices"):
+        batch.report.prices = cast("Adjustment", stated.lower())
+    elif may_show and len(exempt) < len(batch.clues):
+        note_adjustment(columns, batch, is_own=is_own)
 
 
 def _may_be_blank(column: pa.ChunkedArray) -> bool:

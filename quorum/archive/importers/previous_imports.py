@@ -104,10 +104,11 @@ class PreviousImports:
         path = self._path(report)
         copy = self._root / UNMODELED / path.name
         copy.unlink(missing_ok=True)
+        text = msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n"
         for each in (path, copy) if report.unmodeled or report.prices else (path,):
             each.parent.mkdir(exist_ok=True)
             with atomic_write(each) as part:
-                part.write_bytes(msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n")
+                part.write_bytes(text)
         self._reports_of(report.kind)[report.path][path] = report
         self._delete_files(report, files)
 

@@ -57,9 +57,8 @@ _QUOTED = re.compile(r'"[^"]*"')
 _VALUE = re.compile(r"\W{0,2}\d[\d\W]*([TZKMBe][\d\W]*)*$")
 
 
-def members(path: Path) -> Iterator[tuple[str, bytes]]:
+def members(path: Path, data: bytes) -> Iterator[tuple[str, bytes]]:
     """Yield the name and the unpacked content of a file, or of each file in a zip. Raises ArchiveError."""
-    data = path.read_bytes()
     if path.suffix == ".gz" and not data.startswith(b"\x1f\x8b"):
         raise OSError("it is not gzipped")
     if not data.startswith(b"PK"):
@@ -252,6 +251,8 @@ def _csv(data: bytes, report: Report) -> pa.Table:
             report.notes.append(f"the last line is no data: {printable(row.text)}")
         else:
             report.drop(f"expected {len(names)} fields, as in the header", 1, f"row {row.number}: {row.text}")
+    if not skipped:
+        return with_positions(table)
     places = np.delete(np.arange(1, count + 1), np.array([row.number - 1 for row in skipped], np.int64))
     return table.append_column(ROW, pa.array(places))
 

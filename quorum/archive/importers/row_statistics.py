@@ -6,7 +6,6 @@ from collections.abc import Iterable
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 from msgspec.structs import replace
 
 from quorum.archive.column_checks import Floats, Ints, Mask
@@ -33,6 +32,8 @@ PRICED = {
 """Columns by kind from which gaps and outliers are computed."""
 MISSING_MARKERS = (-1, -9, -99, -99.99, -999, -999.99, -9_999, -99_999, -999_999)
 OPEN_WEEKS = 4
+SELDOM = 0.25
+"""A weekday with at most this share of the busiest one's bars has only special sessions."""
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 LEAST_REVERSE_SPLIT = 1.75
 OVERNIGHT_MOVE = 0.03
@@ -42,7 +43,7 @@ OVERNIGHT_MOVE = 0.03
 def measure(batch: Batch) -> None:
     """Add the statistics of a batch to its report. It must not be empty."""
     report, table = batch.report, batch.table
-    report.keys = sorted(pc.unique(table["key"]).to_pylist())
+    report.keys = sorted(key for key, _ in by_value(table.select(["key"]), "key"))
     at = shown_times(batch.kind, table)
     report.first, report.last = utc(at[0]), utc(at[-1])
     if len(at) > 1:
@@ -139,15 +140,20 @@ def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers |
 def _places(opened: Ints, interval_ns: int) -> Ints:
     """Number bars by their opening time, so that consecutive bars differ by one.
 
-    For daily bars spanning at least `OPEN_WEEKS` weeks, weekdays on which the market never opens are skipped.
+    For daily bars spanning at least `OPEN_WEEKS` weeks, weekdays on which the market seldom opens are skipped,
+    except where they have a bar.
     """
     if interval_ns > NS_PER_DAY:  # months differ in length, and a holiday moves the date of a week
         return np.rint(np.diff(opened, prepend=opened[0]) / interval_ns).astype(np.int64).cumsum()
     places = opened // interval_ns
-    open_days = np.flatnonzero(np.bincount(places % 7))
-    if interval_ns != NS_PER_DAY or len(open_days) == 7 or places[-1] - places[0] < 7 * OPEN_WEEKS:  # noqa: PLR2004
+    if interval_ns != NS_PER_DAY or places[-1] - places[0] < 7 * OPEN_WEEKS:
         return places
-    return places // 7 * len(open_days) + np.searchsorted(open_days, places % 7)
+    weeks = places // 7
+    weekdays = places - 7 * weeks
+    counts = np.bincount(weekdays)
+    is_usual = counts > SELDOM * counts.max()
+    numbers: Ints = weeks * is_usual.sum() + is_usual.cumsum()[weekdays] + (~is_usual)[weekdays].cumsum()
+    return numbers
 
 
 def gaps(parts: Iterable[tuple[Ints, Ints]], unit: str) -> Gaps:

@@ -11,21 +11,23 @@ import pyarrow.compute as pc
 from quorum.archive.column_checks import CHECKS, Mask, bad_depth, faults
 from quorum.archive.importers.batch import Batch, set_column
 from quorum.archive.importers.raw_tables import ROW
-from quorum.archive.importers.report import CONFLICT, DUPLICATE
+from quorum.archive.importers.report import CONFLICT, DUPLICATE, MINOR
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
-from quorum.archive.layout import DEPTH, MARKET_KINDS, SCHEMAS, with_depth
+from quorum.archive.layout import DEPTH, MARKET_KINDS, SCHEMAS, by_value, with_depth
 from quorum.connectors.external_data import utc
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.market import BAD_DEPTH
 from quorum.schemas.fields import EARLIEST_NS
 
+MINOR_VOLUME, MINOR_DEVIATION = 0.1, 0.1
+"""A repeated bar is no loss if it has less than this share of the kept one's volume, and a close this near to it."""
 _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}
 
 
 def examine(batch: Batch) -> pa.Table:
     """Return the valid rows in the archive's order, and complete the report.
 
-    Dropped and counted: rows with missing or impossible values, exact duplicates, and all but the first of different
+    Dropped and counted: rows with missing or impossible values, exact duplicates, and all but one of different
     rows with the same id. Sorted and counted: rows out of order. Kept and counted: gaps and outliers.
     """
     names = SCHEMAS[batch.kind].names
@@ -62,11 +64,17 @@ def _keep_requested_time(batch: Batch) -> None:
 
 
 def _sort(batch: Batch) -> None:
-    """Sort by `observed_at`, keeping the order of equal times, and count the rows that followed a later one."""
-    at = batch.table["observed_at"].to_numpy()
-    batch.report.out_of_order = int(np.count_nonzero(at < np.maximum.accumulate(at)))
-    if batch.report.out_of_order:
-        batch.table = batch.table.take(np.argsort(at, kind="stable"))
+    """Sort by `observed_at`, keeping the order of equal times. A file that lists one key after another is in order."""
+    if _count_late(table := batch.table):
+        own = by_value(table.select(["key", "observed_at"]), "key")
+        batch.report.out_of_order = sum(_count_late(rows) for _, rows in own)
+        batch.table = table.take(np.argsort(table["observed_at"].to_numpy(), kind="stable"))
+
+
+def _count_late(table: pa.Table) -> int:
+    """Count the rows that follow a later one."""
+    at = table["observed_at"].to_numpy()
+    return int(np.count_nonzero(at < np.maximum.accumulate(at)))
 
 
 def _number(batch: Batch) -> None:
@@ -90,9 +98,10 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
 
 
 def _drop_duplicates(batch: Batch) -> None:
-    """Drop all but the first row of each id. Rows that differ only in their time of receipt are exact duplicates.
+    """Keep one row of each id: the bar with most volume, or else the earliest row.
 
-    So is a text that was collected again, perhaps with more retweets.
+    Rows that differ only in their time of receipt are exact duplicates. So is a text that was collected again, perhaps
+    with more retweets.
     """
     table, is_market = batch.table, batch.kind in MARKET_KINDS
     ids = table["number" if is_market else "id"].combine_chunks()
@@ -101,16 +110,28 @@ def _drop_duplicates(batch: Batch) -> None:
         return
     if is_market and len((keys := table["key"].combine_chunks().dictionary_encode()).dictionary) > 1:
         codes = np.unique(codes, return_inverse=True)[1] * len(keys.dictionary) + keys.indices.to_numpy()
-    _, firsts, groups = np.unique(codes, return_index=True, return_inverse=True)
-    if len(firsts) == table.num_rows:
+    _, kept, groups = np.unique(codes, return_index=True, return_inverse=True)
+    if len(kept) == table.num_rows:
         return
-    repeats = np.flatnonzero(firsts[groups] != np.arange(table.num_rows))
-    one, other = table.take(repeats), table.take(firsts[groups[repeats]])
-    compared = _NOT_EMPTY.get(batch.kind) or (name for name in SCHEMAS[batch.kind].names if name != "observed_at")
-    equal = np.logical_and.reduce([pc.equal(one[name], other[name]).to_numpy() for name in compared])
-    for found, reason in ((np.flatnonzero(equal), DUPLICATE), (np.flatnonzero(~equal), CONFLICT)):
-        for at in found[:1]:
+    if batch.kind == "bars":
+        by_volume = np.argsort(-table["volume"].to_numpy(), kind="stable")
+        kept = by_volume[np.unique(codes[by_volume], return_index=True)[1]]
+    repeats = np.flatnonzero(kept[groups] != np.arange(table.num_rows))
+    one, other = table.take(repeats), table.take(kept[groups[repeats]])
+    for reason, mask in _kinds_of_repeats(batch.kind, one, other).items():
+        for at in np.flatnonzero(mask)[:1]:
             id_ = ids[repeats[at]].as_py()
             name = f"the bar of {utc(id_)}" if batch.kind == "bars" else f"number {id_}" if is_market else id_
-            batch.report.drop(reason, len(found), f"row {one[ROW][at]}: {name}, as row {other[ROW][at]}")
-    batch.table = table.take(np.sort(firsts))
+            batch.report.drop(reason, int(mask.sum()), f"row {one[ROW][at]}: {name}; row {other[ROW][at]} is kept")
+    batch.table = table.take(np.sort(kept))
+
+
+def _kinds_of_repeats(kind: str, dropped: pa.Table, kept: pa.Table) -> dict[str, Mask]:
+    """Return the dropped rows by reason. `kept` has the row that stays in place of each."""
+    compared = _NOT_EMPTY.get(kind) or (name for name in SCHEMAS[kind].names if name != "observed_at")
+    is_equal = np.logical_and.reduce([pc.equal(dropped[name], kept[name]).to_numpy() for name in compared])
+    if kind != "bars":
+        return {DUPLICATE: is_equal, CONFLICT: ~is_equal}
+    is_minor = dropped["volume"].to_numpy() < MINOR_VOLUME * kept["volume"].to_numpy()
+    is_minor &= np.isclose(dropped["close"].to_numpy(), kept["close"].to_numpy(), rtol=MINOR_DEVIATION, atol=0)
+    return {DUPLICATE: is_equal, MINOR: is_minor, CONFLICT: ~is_equal & ~is_minor}

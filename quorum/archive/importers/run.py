@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
+from hashlib import sha256
 from pathlib import Path
 
 import pyarrow as pa
@@ -35,7 +36,7 @@ from quorum.archive.instruments.evidence import Evidence
 from quorum.archive.layout import MARKET_KINDS, TOPIC_FOLDERS
 from quorum.connectors.external_data import printable
 from quorum.connectors.files.size_limits import check_unpacked
-from quorum.connectors.files.untrusted_paths import file_sha256, is_inside
+from quorum.connectors.files.untrusted_paths import is_inside
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import ArchiveError
 
@@ -109,7 +110,7 @@ def import_files(
     def sources() -> Iterator[Source]:
         for path in paths:
             found = held.pop(path) if path in held else _examined(read_batches(path, root, settings), skews_ms[path])
-            yield from found or [(_new_report(path, root, settings), NO_ROWS, NO_ROWS)]
+            yield from found or [(_new_report(path, _content(path), root, settings), NO_ROWS, NO_ROWS)]
 
     for report in (report for report, *_ in sources()) if dry else previous.store(sources(), HELD_BYTES):
         yield replace(report, instruments={key: definitions[key].facts for key in report.keys if key in definitions})
@@ -153,24 +154,32 @@ def _examined(batches: list[Batch], skew_ms: int) -> list[Source]:
     return [(batch.report, examine(shifted(batch, skew_ms)), actions_of(batch)) for batch in batches]
 
 
-def _new_report(path: Path, root: Path, settings: Settings) -> Report:
+def _content(path: Path) -> bytes:
+    try:
+        return path.read_bytes()
+    except OSError as error:
+        raise ArchiveError(f"{path}: cannot be read: {error.strerror or error}") from None
+
+
+def _new_report(path: Path, content: bytes, root: Path, settings: Settings) -> Report:
     place = Path(os.path.relpath(path, root)).as_posix()
-    return Report(source=path.name, path=place, source_sha256=file_sha256(path, ArchiveError), kind=settings.kind)
+    return Report(source=path.name, path=place, source_sha256=sha256(content).hexdigest(), kind=settings.kind)
 
 
 def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
     """Return the batches of a file. Raises ArchiveError, which names the file."""
     named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
-    whole = _new_report(path, root, settings)
+    content = _content(path)
+    whole = _new_report(path, content, root, settings)
     batches: list[Batch] = []
     try:
-        found, size = list(members(path)), 0
+        found, size = list(members(path, content)), 0
         for name, data in found:
             report = whole.sibling(f"{path.name}/{printable(name)}" if len(found) > 1 else path.name)
             new = list(_batches(path, name, data, Batch(named, report)))
             batches += new
             if len(found) > 1:  # each member may be packed itself, and stay just within the limit
-                check_unpacked(path, size := size + sum(batch.table.nbytes for batch in new), path.stat().st_size)
+                check_unpacked(path, size := size + sum(batch.table.nbytes for batch in new), len(content))
         for batch in batches:
             batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
             if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):

@@ -70,8 +70,9 @@ def instruments(picked: Picked, batch: Batch, rows: int) -> tuple[pa.DictionaryA
     is_pair = any(currency_of(name) and not listing(name)[1] for name in names) or any(
         is_coin(key) or base_of(key) in NATIONAL for key in keys
     )
-    places = symbols.indices if "symbol" in picked else np.zeros(rows, np.int32)
-    return pa.array(keys, pa.string()).dictionary_encode().take(places), is_pair
+    if "symbol" not in picked:
+        return pa.DictionaryArray.from_arrays(np.zeros(rows, np.int32), pa.array(keys, pa.string())), is_pair
+    return pa.array(keys, pa.string()).dictionary_encode().take(symbols.indices), is_pair
 
 
 def _written(symbol: str, *, split: bool) -> str:

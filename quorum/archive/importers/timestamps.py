@@ -197,6 +197,10 @@ def _most_common(values: Ints) -> int:
     return int(distinct[np.argmax(counts)]) if len(values) else 0
 
 
+def _midnights(at: Ints) -> Ints:
+    return at // NS_PER_DAY * NS_PER_DAY
+
+
 def _weekdays(at: Ints) -> Ints:
     return (at // NS_PER_DAY + 3) % 7  # 1970 began on a Thursday
 
@@ -301,25 +305,32 @@ def _days(picked: Picked, written: Ints, batch: Batch, subject: Subject) -> tupl
     """
     column, interval_ns = picked["ts"], batch.report.interval_ns
     is_told = (batch.settings.tz and not _has_zone(column, batch)) or batch.settings.time_is == "close"
-    if not is_told and not subject.is_coin and (written % NS_PER_DAY).any() and _has_zone(column, batch):
+    if not is_told and not subject.is_coin and (written != _midnights(written)).any() and _has_zone(column, batch):
         written = _local_dates(column, written, batch, subject)
-    weekdays = np.flatnonzero(np.bincount(_weekdays(written))).tolist()
-    is_dated = _are_dates(column) or not ((written % NS_PER_DAY).any() or is_told)
-    has_sessions = not (subject.is_pair or is_told)
-    is_of_sessions = has_sessions and np.ptp(written) >= WEEK_NS and SATURDAY not in weekdays
-    is_eve = (written % NS_PER_DAY >= 11 * NS_PER_HOUR).all()  # the next day has begun in New Zealand
-    if is_dated or (is_of_sessions and interval_ns == NS_PER_DAY and SUNDAY not in weekdays):
-        dates = written - written % NS_PER_DAY
-    elif is_of_sessions and interval_ns == NS_PER_DAY and is_eve and FRIDAY not in weekdays:
-        dates = written - written % NS_PER_DAY + NS_PER_DAY
-    elif interval_ns >= WEEK_NS and has_sessions:
-        dates = written - written % NS_PER_DAY + (NS_PER_DAY if is_eve and SUNDAY in weekdays else 0)
-    else:
-        return _around(_utc(column, batch, subject).drop_null().to_numpy(), batch, is_close=batch.vendor.dates_close)
+    dates = _midnights(written)
+    is_dated = (not is_told and (written == dates).all()) or _are_dates(column)
+    if not is_dated:
+        if subject.is_pair or is_told or (ahead := _days_to_session(written, interval_ns)) is None:
+            at = _utc(column, batch, subject).drop_null().to_numpy()
+            return _around(at, batch, is_close=batch.vendor.dates_close)
+        dates += ahead * NS_PER_DAY
     batch.note("each bar is stored under its date, as that day in UTC")
     if interval_ns == NS_PER_DAY:
         return dates, dates + NS_PER_DAY
     return _periods(dates, batch, may_begin_friday=subject.is_coin or "adjusted_close" in picked)
+
+
+def _days_to_session(at: Ints, interval_ns: int) -> int | None:
+    """Return 0 if moments lie on the dates of their sessions, 1 if on the day before, and None if they show neither."""
+    weekdays = np.flatnonzero(np.bincount(_weekdays(at))).tolist()
+    is_eve = (at % NS_PER_DAY >= 11 * NS_PER_HOUR).all()  # the next day has begun in New Zealand
+    if interval_ns >= WEEK_NS:
+        return int(is_eve and SUNDAY in weekdays)
+    if interval_ns != NS_PER_DAY or np.ptp(at) < WEEK_NS or SATURDAY in weekdays:
+        return None
+    if SUNDAY not in weekdays:
+        return 0
+    return 1 if is_eve and FRIDAY not in weekdays else None
 
 
 def _local_dates(column: pa.ChunkedArray, at: Ints, batch: Batch, subject: Subject) -> Ints:
@@ -333,7 +344,7 @@ def _local_dates(column: pa.ChunkedArray, at: Ints, batch: Batch, subject: Subje
             local = in_london
         elif subject.is_pair or not offsets.any():
             return at
-        dates = local - local % NS_PER_DAY
+        dates = _midnights(local)
         is_closed = share_outside(calendar, dates, NS_PER_DAY) if calendar else np.mean(_weekdays(dates) > FRIDAY)
         return at if is_closed > 1 / 8 else dates  # a day off, a fifth of them would fall on a weekend
     is_always_open = min(np.mean(_weekdays(local) == day) for day in (SATURDAY, SUNDAY)) > 1 / 10

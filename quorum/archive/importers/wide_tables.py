@@ -33,7 +33,7 @@ LARGEST_USUAL_MOVE = 0.1
 _WORDS = {name: field for field, names in SYNONYMS["bars"].items() for name in names if name[2:]}
 _FIELDS = {name for kind in ("bars", "quotes", "trades") for names in SYNONYMS[kind].values() for name in names}
 _TICKER = re.compile(r"\^?[A-Z\d][A-Z\d&./=:_-]{0,19}( [A-Z]{2})?( (Equity|Index|Comdty|Curncy))?")
-_NO_SYMBOL = re.compile(rf"[a-z]|(?i:daily|day|index|value|rate|stock|raw|{'|'.join(sorted(NATIONAL))})")
+_NO_SYMBOL = re.compile(rf"[a-z]|(?i:daily|day|index|value|rate|stock|raw|fixed|mid|{'|'.join(sorted(NATIONAL))})")
 """Words beside the name of a price that are no symbol, as in `close_d` and `Price USD`."""
 _ROW_NUMBERS = re.compile(r"\d{1,3}|Unnamed: \d+|index|__index_level_\d+__")
 _NO_PRICE = re.compile(
@@ -63,7 +63,8 @@ def stacked(table: pa.Table, *, has_close: bool) -> pa.Table:
         chosen = {each: groups[each] for each in symbols if groups[each].keys() & {"close", "adjusted_close"}}
     if not chosen:
         return table
-    if len(chosen) == 1 and _NO_SYMBOL.fullmatch(word := min(chosen)):
+    has_symbols = any(plain(name) in SYNONYMS["bars"]["symbol"] for name in table.column_names)
+    if len(chosen) == 1 and (_NO_SYMBOL.fullmatch(word := min(chosen)) or has_symbols):
         return table.rename_columns({name: field for field, name in chosen[word].items()})
     columns = {each: {field: strings(table[name]) for field, name in named.items()} for each, named in chosen.items()}
     return _by_symbol(table.drop_columns([name for named in chosen.values() for name in named.values()]), columns)

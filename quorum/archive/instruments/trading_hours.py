@@ -117,7 +117,7 @@ def exchanges_at(offsets: Sequence[tuple[int, int]]) -> Iterable[str]:
 
 
 def _are_dates(times: Ints, interval_ns: int) -> bool:
-    return interval_ns == NS_PER_DAY and not (times % NS_PER_DAY).any()
+    return interval_ns == NS_PER_DAY and np.array_equal(times // NS_PER_DAY * NS_PER_DAY, times)  # faster than %
 
 
 @cache

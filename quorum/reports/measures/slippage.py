@@ -48,9 +48,10 @@ class Slippage:
     def caveats(self) -> Iterator[str]:
         """Yield a warning if the book's tick sizes make its fills notably differ from its slippage."""
         if abs(self.rounding) * BPS > NOTABLE_ROUNDING_BPS * self.notional:
+            has_spot = any(each.kind == "spot" and each.tick_size for each in self._book.instruments)
+            advice = " If the prices are adjusted for splits or dividends, remove tick_size." if has_spot else ""
             yield (
                 f"Fills paid {formats.number(self.bps)} bps of slippage, although venue.slippage_bps is"
                 f" {self._book.venue.slippage_bps:g}: rounding them to tick_size cost"
-                f" {formats.number(float(self.rounding))} {self._book.currency}. If the prices are adjusted for splits"
-                " or dividends, remove tick_size."
+                f" {formats.number(float(self.rounding))} {self._book.currency}.{advice}"
             )

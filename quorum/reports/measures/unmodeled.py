@@ -33,7 +33,9 @@ BORROW_RATE = 0.03
 NOTABLE_SHARE = 0.001
 """Share of the starting cash from which that fee is worth a caveat in any market."""
 LONGEST_CLOSE_NS = 10 * NS_PER_DAY
-"""No market's holidays last longer."""
+"""Few holidays last longer, and those are known only from a calendar."""
+LONG_HOLE_DAYS = 5
+"""Trading days without a price from which a longer pause is more than a holiday."""
 LONG_HOLD_NS = 30 * NS_PER_DAY
 """Time in a position from which dividends or interest are likely to matter."""
 SPLIT_TOLERANCE = 0.06
@@ -149,6 +151,10 @@ _CONSEQUENCES = {
     "doubtful": (
         "the imported file's price or adjusted close contradicts its dividend, which was paid as stated unless either"
         " shows none; correct the file"
+    ),
+    "ex-rights": (
+        "the imported file's previous close is not the close of the bar before, as after a rights issue or missing"
+        " rows, and the difference counted as a gain or a loss; check those days"
     ),
     "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
     "assumed": (
@@ -277,7 +283,7 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
         yield "closes", "" if "only closes" in market.noted else _days(market.noted["some closes"])
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
-    for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "assumed", "unapplied"):
+    for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "ex-rights", "assumed", "unapplied"):
         if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
             yield kind, _days([at + 1 for at in times])
     is_listed = all(each.action != "delisting" for each in market.actions)
@@ -288,9 +294,18 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
         yield "ended", _days([last]) + ", with a position open" * is_open
     if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
         yield "stuck", f"since {_days([holdings.exit_at])}"
-    holes = market.at[:-1][pauses > max(LONGEST_CLOSE_NS, 3 * market.step_ns)].tolist()
-    if held := [each for each in holes if holdings.was_held(each)]:
+    if held := [each for each in _holes(market) if holdings.was_held(each)]:
         yield "hole", f"after {_days(held)}"
+
+
+def _holes(market: _Market) -> list[int]:
+    """Return the times after which prices pause for long, and not just for the calendar's holidays."""
+    is_long = np.diff(market.at) > max(LONGEST_CLOSE_NS, 3 * market.step_ns)
+    starts, ends = market.at[:-1][is_long], market.at[1:][is_long]
+    if market.calendar:
+        opens = market.calendar.day_opens
+        starts = starts[opens.searchsorted(ends) - opens.searchsorted(starts) > LONG_HOLE_DAYS]
+    return [*starts.tolist()]
 
 
 def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:

@@ -49,7 +49,7 @@ def test_unordered_rows_duplicates_and_gaps_are_counted(tmp_path: Path) -> None:
     assert report.out_of_order == 3
     assert {reason: dropped.rows for reason, dropped in report.dropped.items()} == {
         "exact duplicate of an earlier row": 1,
-        "same id as an earlier row but other values; the first is kept": 1,
+        "same id as another row but other values": 1,
     }
     assert report.gaps is not None
     assert (report.gaps.holes, report.gaps.missing, report.gaps.longest) == (1, 6, 6)

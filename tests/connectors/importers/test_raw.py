@@ -15,7 +15,7 @@ from tests.connectors.importers.files import text_file
 
 def read(path: Path) -> tuple[pa.Table, Report]:
     report = Report(source=path.name, path=path.name, source_sha256="", kind="bars")
-    ((_, data),) = members(path)
+    ((_, data),) = members(path, path.read_bytes())
     return read_table(data, path, report), report
 
 

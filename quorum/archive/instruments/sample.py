@@ -58,7 +58,8 @@ class Sample:
     def days(self) -> Ints:
         """The UTC days with trades, counted from 1970."""
         days = self.traded_at // NS_PER_DAY
-        return days[np.append(True, days[1:] != days[:-1])]
+        is_new: Mask = np.append(True, days[1:] != days[:-1])
+        return days[is_new]
 
     @cached_property
     def trades_on_weekends(self) -> bool:

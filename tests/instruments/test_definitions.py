@@ -62,6 +62,10 @@ def shown(user: User, *facts: str) -> str:
         ("Nikkei 225 Historical Data (1).csv", "NIKKEI-225", "index? XTKS? JPY? 1?"),
         ("Dados Históricos - Ibovespa.csv", "IBOVESPA", "index? BVMF? BRL? 1?"),
         ("USD_JPY Historical Data.csv", "USD/JPY", "forex FOREX JPY 1"),
+        ("SIX2.DE.csv", "SIX2.DE", "stock XETR EUR 1"),
+        ("D05.SI.csv", "D05.SI", "stock XSES SGD? 1"),
+        ("SHFE_RB1!, 1D.csv", "RB1!", "future XSHG CNY 1?"),
+        ("ELSEWHERE_SI1!, 1D.csv", "SI1!", "future none? none? 1?"),
         ("BRK.B.csv", "BRK.B", "stock? XNYS? none? 1?"),
         ("2317.csv", "2317", "stock? XTKS? none? 1?"),
         ("JPY=X.csv", "JPY=X", "forex FOREX JPY 1"),
@@ -84,6 +88,39 @@ def test_a_year_of_holidays_shows_the_exchange_and_its_currency(user: User) -> N
     user.imports({"toyota.csv": bars(sessions("XTKS", "2023-01-04", 250))})
     assert shown(user, "exchange", "currency") == "XTKS? JPY?"
     assert user.new().currency == "JPY"
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_a_short_file_in_another_command_does_not_hide_the_exchange(user: User, order: int) -> None:
+    days = sessions("XTKS", "2023-01-04", 300)
+    for name, part in [("toyota-1.csv", days[:20]), ("toyota-2.csv", days[20:])][::order]:
+        user.imports({name: bars(part)})
+    assert shown(user, "calendar", "currency") == "XTKS? JPY?"
+
+
+def test_an_ordinary_move_between_closes_is_no_locked_limit(user: User) -> None:
+    rows = zip(JUNE, [100, 102, 105, 106, 107], strict=True)
+    user.imports({"TCS.NS.csv": "Date,Close\n" + "".join(f"{day},{close}\n" for day, close in rows)})
+    user.new()
+    assert [each["price"] for each in user.replay(*FREE)["fills"]] == ["102"]
+
+
+def test_tickers_of_one_letter_are_no_fields(user: User) -> None:
+    user.imports({"closes.csv": "Date,JPM,C,V\n" + "".join(f"{x},20{n},6{n},27{n}\n" for n, x in enumerate(JUNE))})
+    assert list(definitions_in(str(user.archive))) == ["C@file", "JPM@file", "V@file"]
+
+
+def test_chinese_hours_are_dated_by_their_close(user: User) -> None:
+    times = [f"{day} {time}" for day in JUNE for time in ("10:30", "11:30", "14:00", "15:00")]
+    assert "2024-06-03T02:30:00Z to" in user.imports({"000001.SZ.csv": bars(times)})
+    assert shown(user, "calendar") == "XSHG"
+
+
+def test_a_daily_close_is_not_compared_with_the_next_morning_in_sydney(user: User) -> None:
+    days = dates("2024-01-08", 5)
+    hours = bars((f"{day} {hour}:00+11:00" for day in days for hour in range(10, 16)), range(100, 130))
+    user.imports({"BHP.AX_1h.csv": hours, "BHP.AX_1d.csv": bars(days, range(105, 130, 6))})
+    assert shown(user, "calendar") == "XASX"
 
 
 def test_columns_tell_each_symbols_currency(user: User) -> None:
@@ -194,6 +231,8 @@ def test_freqtrades_folder_of_futures_is_one_perpetual_with_its_rates(user: User
 
 def test_rates_under_another_name_than_the_prices_get_a_warning(user: User) -> None:
     assert "warning: mine.csv is about MINE@file" in user.imports({"ABCUSDT.csv": bars(JUNE), "mine.csv": RATES})
+    user.new()
+    assert "MINE@file" in " ".join(user.replay()["caveats"])
 
 
 def test_an_index_without_volume_leaves_a_stock_its_volume_limit(user: User) -> None:

@@ -11,7 +11,7 @@ import pyarrow as pa
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.file_names import FREQTRADE_CONTRACT, tradingview_name
-from quorum.archive.instruments.definition import Facts, assumed, read, strongest, value_of
+from quorum.archive.instruments.definition import NONE, Facts, assumed, read, strongest, value_of
 from quorum.archive.instruments.evidence import Clues
 from quorum.archive.instruments.exchanges import BY_NAME, CRYPTO_EXCHANGES, SEVERAL_CURRENCIES
 from quorum.archive.instruments.names import kind_at, of_exchange, of_instrument, of_symbol
@@ -31,7 +31,9 @@ def of_file(path: Path, table: pa.Table, batch: Batch) -> Facts:
     vendor = batch.vendor
     facts = read(f"as in the files of {vendor.name}", exchange=vendor.exchange, volume=vendor.volume)
     if named := tradingview_name(path.name):
-        return facts | of_exchange(named[0], f"TradingView's {named[0]}")
+        reason = f"TradingView's {named[0]}"
+        elsewhere = read(reason, exchange="XOSE" if named[0] == "OSE" else NONE) if named[1].endswith("!") else {}
+        return facts | (of_exchange(named[0], reason) or elsewhere)
     if _BINANCE_NAME.match(path.name):
         folders = _BINANCE_FOLDERS.search(path.absolute().as_posix())
         is_contract = folders[1] != "spot" if folders else _BINANCE_FUTURES in ",".join(table.column_names)

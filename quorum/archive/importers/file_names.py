@@ -12,13 +12,16 @@ FREQTRADE_CONTRACT = re.compile(
     r"([A-Z0-9]+)_([A-Z]+)(?:_([A-Z]+))?-\d+[A-Za-z]+-(?P<content>futures|funding_rate|mark|index|premiumIndex)\."
 )
 _TRADINGVIEW = re.compile(r"([A-Z]+)(?:_MINI|_IDC)?(?:_DLY?|_EOD)?_([^,]+), \w+")
-_NUMBERED = re.compile(rf"(?i)(?<![a-z\d])\d{{1,6}}\.({'|'.join(BY_SUFFIX)})(?![a-z\d])")
-"""A ticker such as 2020.HK, which is no year."""
+_SUFFIXES = "|".join(sorted(BY_SUFFIX.keys() - {"US"}))
+_LISTED = re.compile(
+    rf"(?:^[A-Z\d]+\.(?:{_SUFFIXES})|(?i:(?<![a-z\d])\d{{1,6}}\.(?:{_SUFFIXES})))(?![A-Za-z\d]|\.[A-Z])"
+)
+"""A ticker with its exchange. 2020.HK is no year, and MIN.AX no bar length."""
 _NO_SYMBOL = re.compile(
     r"""\d{1,3}|(19|20)\d\d(\d\d){0,2}|1440|\d+(s|m|mins?|minutes?|h|hours?|d|days?|w|wk|mo|y|yrs?|years?)|[mhdw]\d+|mn1?
     |[dhw]|min|minute|hourly|hour|daily|day|weekly|week|monthly|dat|ascii|mt|nt|historical|history|data|prices?|stock
     |quotes?|(agg)?trades?|ticks?|bars|candles?(ticks?)?|candlestick|klines?|ohlcv?|last|bid|ask|futures|spot|raw|us
-    |adjusted|intraday|wiki|pt\d+[smhd]|funding(rates?)?|rates?|bookticker|dividends?|splits?|actions|yahoo|yfinance
+    |adjusted|intraday|wiki|pt\d+[smhd]|funding\w*|rates?|bookticker|dividends?|splits?|actions|yahoo|yfinance
     |dados|datos|históric[oa]s|historische|daten|données|historiques|dati|storici|historis|geçmiş|verileri|прошлые|данные
     |binance|bitfinex|bitstamp|bybit|coinbase|gemini|kraken|okx""",
     re.IGNORECASE | re.VERBOSE,
@@ -37,8 +40,8 @@ def symbol_in(file: str) -> str:
     if titled := re.fullmatch(r"(.+?)( Historical Data| ?历史数据| ?歷史數據| ?過去データ| 과거 데이터).*", stem):
         stem = re.sub(r"(?i) (Stock Price|Bitfinex|Binance|Kraken|Coinbase)$", "", titled[1])
         return stem.upper()  # investing.com names what it is, as in `Nikkei 225` and `Gold Futures`
-    if numbered := _NUMBERED.search(stem):
-        return numbered[0].upper()
+    if listed := _LISTED.search(stem):
+        return listed[0].upper()
     text = re.sub(r"^([A-Z]{6}[a-z]?)(1|5|15|30|60|240|1440|10080|43200)$", r"\1", stem)  # MetaTrader adds the minutes
     words: list[re.Match[str]] = []
     for word in re.finditer(r"[^\s_,.()-]+", text):

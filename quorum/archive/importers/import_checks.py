@@ -11,7 +11,8 @@ from quorum.archive.importers.report import CONFLICT, Report
 from quorum.archive.importers.settings import Settings, check_used
 from quorum.archive.layout import TEXT_KINDS
 from quorum.connectors.external_data import printable, utc
-from quorum.schemas.currencies import currency_of, is_same_money
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.currencies import currency_of, is_coin, is_same_money
 from quorum.schemas.errors import ArchiveError
 
 SAME_PRICE = 0.005
@@ -56,7 +57,7 @@ class Vetting:
         if report.kind == "bars" and table.num_rows:
             own = table.select(_COMPARED)
             for other, keys, closes in () if self._keys.isdisjoint(report.keys) else self._bars:
-                if not keys.isdisjoint(report.keys) and _overlap(report, other):
+                if not keys.isdisjoint(report.keys) and _are_comparable(report, other):
                     _check_same(report, own, other.source, closes)
             self._keys.update(report.keys)
             self._bars.append((report, set(report.keys), own))
@@ -68,7 +69,7 @@ class Vetting:
         staying = self._previous.bars_besides([report for report, _, _ in self._bars])
         for report, keys, own in self._bars:
             for earlier in staying:
-                if _overlap(report, earlier) and not keys.isdisjoint(earlier.keys):
+                if _are_comparable(report, earlier) and not keys.isdisjoint(earlier.keys):
                     for table in self._previous.tables(earlier, _COMPARED):
                         _check_same(report, own, f"the archive's {earlier.source}", table)
 
@@ -99,7 +100,10 @@ def _check_currency(report: Report) -> None:
         )
 
 
-def _overlap(one: Report, other: Report) -> bool:
+def _are_comparable(one: Report, other: Report) -> bool:
+    """Return whether two sources have closes of the same times. A session does not end at midnight UTC."""
+    if (one.interval_ns < NS_PER_DAY) != (other.interval_ns < NS_PER_DAY) and not is_coin(one.keys[0]):
+        return False
     return one.first <= other.last and other.first <= one.last
 
 

@@ -181,7 +181,7 @@ def _session(local: Ints, interval_ns: int) -> tuple[str, bool]:
     has_lunch = bool(((minutes > 12 * NS_PER_HOUR) & (minutes < 13 * NS_PER_HOUR)).any())
     for (*hours, lunch), zone in _SESSIONS.items():
         start, end = (int(each[:2]) * NS_PER_HOUR + int(each[3:]) * NS_PER_MIN for each in hours)
-        is_close = (first, last) == (start + step, end) and step <= ROUND_NS
+        is_close = (first, last) == (start + step, end) and (step <= ROUND_NS or (end - start) % step > 0)
         if lunch == has_lunch and (is_close or (first == start and end - step <= last <= end)):
             return zone, is_close
     return "", False

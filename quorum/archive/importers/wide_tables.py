@@ -82,7 +82,9 @@ def symbol_columns(table: pa.Table, time: str) -> list[str]:
     known = [name for name in names if plain(name) in _FIELDS]
     has_prices = any(plain(name) in SYNONYMS["bars"][price] for name in known for price in OHLC)
     others = [name for name in names if name not in known and _TICKER.fullmatch(name)]
-    if (has_prices and len(known) > len(others)) or not all(re.fullmatch("[A-Z]{1,4}", name) for name in known):
+    are_tickers = bool(others) and len(known) < len(OHLC) and all(len(name) == 1 or name == "LOW" for name in known)
+    are_fields = has_prices and len(known) > len(others) and not are_tickers
+    if are_fields or not all(re.fullmatch("[A-Z]{1,4}", name) for name in known):
         return []
     filled = (table[name].filter(pc.invert(is_blank(table[name]))) for name in names)
     return [] if any(mostly(column, r"[^\W\d]{2}|:") for column in filled) else names

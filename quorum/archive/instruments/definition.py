@@ -83,7 +83,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     facts: Facts
     told: Facts = {}
-    """What the user and the sources have told. The other facts were derived from these and from the data."""
+    """What the user and the sources have told, and an exchange that holidays have shown. Later imports keep these."""
     extra_days: tuple[str, ...] = ()
     """Dates on which it traded although its calendar has no session."""
     basis: tuple[int, int] | None = None

@@ -68,9 +68,10 @@ class Evidence:
         clues = self._clues[key]
         earlier = {name: fact for name, fact in old.told.items() if name not in self._restated} if old else {}
         told = strongest(self._stated, clues.facts, earlier)
-        if old and not self._restated and _agree(told, old) and (kept := extended(old, sample)):
-            return kept
-        return resolve(key, told, sample, clues.symbol, clues.offsets)
+        new = resolve(key, told, sample, clues.symbol, clues.offsets)
+        if old is None or self._restated or not _agree(new.told, old):
+            return new
+        return extended(old, sample) or new
 
 
 def _agree(told: Facts, definition: Definition) -> bool:

@@ -26,7 +26,7 @@ class Exchange(NamedTuple):
 
 
 STOCK_EXCHANGES = (
-    Exchange("XNYS", "USD", "US OQ", "US USA NYSE NASDAQ AMEX ARCA NYSEARCA BATS OTC XNAS ARCX XASE"),
+    Exchange("XNYS", "USD", "US OQ", "US USA NYSE NASDAQ AMEX ARCA NYSEARCA BATS CBOE OTC XNAS ARCX XASE"),
     Exchange("XLON", "GBp", "L UK LON LSE", "LSE LON"),
     Exchange("XETR", "EUR", "DE XETRA", "XETRA IBIS"),
     Exchange("XTKS", "JPY", "T JP", "TSE TYO JPX TSEJ", price_limits_pct="14"),
@@ -97,6 +97,12 @@ FUTURES_EXCHANGES = (
     Exchange("XEUR", "EUR", "", "EUREX"),
     Exchange("XHKF", "HKD", "", "HKFE", "XHKG"),
     Exchange("XOSE", "JPY", "", "", "XTKS"),
+    Exchange("IFEU", "USD", "", "ICEEUR", NONE),
+    Exchange("XIMC", "INR", "", "MCX", NONE),
+    Exchange("XSGE", "CNY", "SHF INE", "SHFE", "XSHG"),
+    Exchange("XDCE", "CNY", "DCE", "DCE", "XSHG"),
+    Exchange("XZCE", "CNY", "ZCE", "CZCE ZCE", "XSHG"),
+    Exchange("XTAF", "TWD", "", "TAIFEX", "XTAI"),
     Exchange("CCFX", "CNY", "CFX", "CFFEX", "XSHG"),
 )
 _ALL = STOCK_EXCHANGES + FUTURES_EXCHANGES

@@ -32,7 +32,10 @@ def of_symbol(symbol: str) -> Facts:
     (ticker, listed), reason = listing(symbol), f"the name {symbol}"
     quote = currency_of(symbol) if "/" in symbol or not listed else ""
     facts = listed | read(reason, currency=quote)
-    if root_of(ticker) or _FUTURES.search(ticker):
+    is_share = (
+        bool(listed) and kind_at(listed["exchange"].value) == "stock" and ticker.isalnum()
+    )  # SIX2.DE is no silver
+    if (root_of(ticker) and not is_share) or _FUTURES.search(ticker):
         return facts | read(reason, kind="future")
     if contract := implied_by(symbol) or ({"kind": "perpetual"} if _PERPETUAL.search(symbol) else {}):
         return facts | read(reason, **contract)

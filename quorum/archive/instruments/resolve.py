@@ -23,6 +23,8 @@ FRACTION = "0.0001"
 """The lot of what is not counted in whole units."""
 REVERSE_SPLITS = 50
 """A stock that once cost this many times its last price has most likely been adjusted for reverse splits."""
+SAME_HOLIDAYS = "the same holidays"
+USUAL_LIMIT_PCT = 10
 FLOAT32_ERROR = 2e-7
 Offsets = Sequence[tuple[int, int]]
 """Some Unix times of daily bars, each with the offset from UTC that the file gives it, in s."""
@@ -56,13 +58,14 @@ def resolve(key: str, told: Facts, sample: Sample | None = None, symbol: str = "
     if kind in ("stock", "index") and sample and not _is_known(facts, "exchange"):
         facts |= _exchange(facts, ticker, sample, offsets)
     facts = _of_exchange(facts, ticker) | facts
+    facts |= _price_limits(facts, sample)
     hours, extra_days = _hours(facts, sample)
     facts = (
         _defaults(facts) | _lot(facts, ticker, sample) | facts | hours | _tick(facts, sample) | _volume(facts, sample)
     )
     return Definition(
         facts={name: facts[name] for name in FACTS if name in facts},
-        told=told,
+        told=told | {name: fact for name, fact in facts.items() if name == "exchange" and fact.reason == SAME_HOLIDAYS},
         extra_days=extra_days,
         basis=sample.rank if sample else None,
         first_price=float(sample.prices[0]) if sample else 0.0,
@@ -127,11 +130,18 @@ def _contract(facts: Facts, root: str) -> Facts:
     """Return the terms of a future. Those of a coin's future are its exchange's own, whatever its name."""
     if _is_crypto(facts):
         return {}
-    if not (contract := CONTRACTS.get(root) or CONTRACTS.get(root_by_title(root))):
+    contract = CONTRACTS.get(root) or CONTRACTS.get(root_by_title(root))
+    if not contract or _is_abroad(facts, contract.exchange):
         return assumed("the contract is unknown", multiplier="1", lot_size="1")
     terms = contract._asdict() | {"lot_size": "1"}
     is_certain = root in CONTRACTS and _is_known(facts, "kind")
     return (read if is_certain else assumed)(f"the future on {terms.pop('title')}", **terms)
+
+
+def _is_abroad(facts: Facts, exchange: str) -> bool:
+    """Return whether an instrument is known to trade in another country than this exchange's. RB is rebar in China."""
+    own = BY_NAME.get(value_of(facts, "exchange"))
+    return _is_known(facts, "exchange") and (own is None or own.currency != BY_NAME[exchange].currency)
 
 
 def _exchange(facts: Facts, ticker: str, sample: Sample, offsets: Offsets) -> Facts:
@@ -144,20 +154,17 @@ def _exchange(facts: Facts, ticker: str, sample: Sample, offsets: Offsets) -> Fa
     reason, hinted = _hint(facts, ticker, offsets)
     hinted, candidates = tee(code for code in hinted if code in possible)
     if code := trading_hours.with_same_holidays(sample, chain(candidates, possible, SEVERAL_CURRENCIES)):
-        return assumed("the same holidays", exchange=code)
-    if fitting := trading_hours.best_fitting(sample, hinted):
-        if len({BY_NAME[code].currency for code in fitting}) == 1:
-            return assumed(reason, exchange=fitting[0])
-        calendar = assumed(reason, calendar=trading_hours.calendar_at(fitting[0]))
-        return strongest(assumed(f"{' and '.join(fitting[:2])} both fit", exchange=NONE), facts, calendar)
+        return assumed(SAME_HOLIDAYS, exchange=code)
+    if reason == SAME_HOLIDAYS:  # as an earlier import has found
+        return {}
+    fitting = trading_hours.best_fitting(sample, hinted)
+    if len({BY_NAME[code].currency for code in fitting}) == 1:
+        return assumed(reason, exchange=fitting[0])
     if facts["kind"].value == "index" and value_of(facts, "exchange") in possible:
         return {}
-    unknown = assumed("its data shows none", exchange=NONE)
-    if trading_hours.best_fitting(sample, possible[:1]):
-        return strongest(
-            unknown, facts, assumed("no price lies outside it", calendar=trading_hours.calendar_at(possible[0]))
-        )
-    return unknown
+    fitting = fitting or trading_hours.best_fitting(sample, possible[:1])
+    calendar = trading_hours.calendar_at(fitting[0]) if fitting and "calendar" not in facts else ""
+    return assumed("its data does not show it", exchange=NONE) | assumed("no price lies outside it", calendar=calendar)
 
 
 def _hint(facts: Facts, ticker: str, offsets: Offsets) -> tuple[str, Iterable[str]]:
@@ -191,6 +198,19 @@ def _of_exchange(facts: Facts, ticker: str) -> Facts:
     if kind.value == "stock" and exchange.code in SEVERAL_CURRENCIES:
         found |= assumed("most listings at its exchange", currency=exchange.currency)
     return found
+
+
+def _price_limits(facts: Facts, sample: Sample | None) -> Facts:
+    """Leave out the narrow limits that only some stocks have, unless the data would show a whole day at one price.
+
+    In closes and intraday prices, an ordinary move of that size would pass for a lock.
+    """
+    shows_days = sample is not None and sample.interval_ns >= NS_PER_DAY and sample.has_range.any()
+    if shows_days or "price_limits_pct" not in facts or _is_stated(facts, "price_limits_pct"):
+        return {}
+    fact = facts["price_limits_pct"]
+    wide = [each for each in fact.value.split(",") if float(each) >= USUAL_LIMIT_PCT]
+    return {"price_limits_pct": fact.implying(",".join(wide) or NONE)}
 
 
 def _hours(facts: Facts, sample: Sample | None) -> tuple[Facts, tuple[str, ...]]:

@@ -240,8 +240,11 @@ class Archive:
         root, book = self._root, self._book
         if root.single_file or catalog.FOLDER not in root.folders:
             return {}
-        extras, found = catalog.read_catalog(root.opened[0]).extras, dict[str, list[str]]()
-        has_series = may_read_series(book)
+        held, found = catalog.read_catalog(root.opened[0]), dict[str, list[str]]()
+        extras, has_series = held.extras, may_read_series(book)
+        funded = {key for key, kinds in extras.items() if "funding" in kinds}
+        if funded.isdisjoint(self.instruments) and (stray := sorted(funded - held.definitions.keys())):
+            found["funding without prices"] = stray
         for each in (each for each in book.instruments if each.traded):
             is_read = {"funding": each.kind == "perpetual", "actions": each.kind == "spot", "series": has_series}
             for key in dict.fromkeys((each.id, base_of(each.id), base_of(each.id).rsplit(".", 1)[0])):

@@ -38,9 +38,14 @@ def caveats(book: Book, unused: Unused) -> Iterator[str]:
     """Yield the assumptions and omissions that could change the result by much."""
     if "funding" in unused:
         yield f"{_named(unused['funding'])}: the imported funding rates were not paid; set `kind: perpetual`."
+    if "funding without prices" in unused:
+        yield (
+            f"The funding rates of {_named(unused['funding without prices'])} were not paid, because no prices have"
+            " that name; import them with the traded one's as --instrument."
+        )
     traded = [each for each in book.instruments if each.traded]
     unknown = [each.id for each in traded if "currency" in each.assumed and not each.quoted_in]
-    if unknown and any(each.quoted_in not in ("", "USD") for each in traded):
+    if unknown and any(each.quoted_in not in ("", "USD") for each in book.instruments):
         yield (
             f"{_named(unknown)}: the currency is unknown, so the prices counted as {book.currency}; state it with"
             " `quorum import --define currency=CODE`."

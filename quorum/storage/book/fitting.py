@@ -96,7 +96,7 @@ def fitted_to(archive: str, instruments: Sequence[str], currency: str = "") -> F
         bar_s=bar_s,
         currency=currency,
         cash=max(_cash(known[key], currency) for key in traded),
-        periods_per_year=365 if any(_never_closes(known[key]) for key in traded) else 252,
+        periods_per_year=365 if any(_trades_daily(known[key], markets.get(key)) for key in traded) else 252,
         flash_move_pct=flash_move_pct(bar_s),
         has_texts=bool(text_keys),
         text_keys=_followed(text_keys, set(named)) if text_keys else None,
@@ -196,6 +196,12 @@ def _cash(definition: Definition, currency: str) -> int:
 
 def _never_closes(definition: Definition) -> bool:
     return value_of(definition.facts, "time_zone") == "UTC"
+
+
+def _trades_daily(definition: Definition, sample: Sample | None) -> bool:
+    """Return whether it trades seven days a week. Even a coin may not, if its prices are a broker's."""
+    is_telling = sample is not None and sample.interval_ns <= DAY_S * NS_PER_S and len(sample.days) > 14  # noqa: PLR2004
+    return sample.trades_on_weekends if sample and is_telling else _never_closes(definition)
 
 
 def _bar_ns(markets: Mapping[str, Sample], where: str) -> int:

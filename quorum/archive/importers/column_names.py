@@ -128,7 +128,7 @@ _NAMES = {
         "author": text_names.AUTHOR,
         "text": text_names.POST,
         "followers": "followers followers_count user_followers user_followers_count",
-        "retweets": "retweets retweet_count retweets_count nretweets public_metrics_retweet_count",
+        "retweets": text_names.REPOSTS,
         "is_retweet": "is_retweet retweeted",
     },
 }

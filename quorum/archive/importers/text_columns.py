@@ -43,6 +43,8 @@ _REMARKS = frozenset({"description", "comment", "message"})
 _PREFIXES = ("", "news", "article", "tweet", "post", "message", "comment", "submission", "content")
 _OF_OTHERS = re.compile("(?i)user|author|account|profile|join|birth|quote|retweet|reply|parent|image|photo|thumb")
 """Names of columns that are not about the text itself."""
+_OF_LABELS = re.compile("(?i)name|keyword|tags|categor|topic|label|sentiment|reason|explan")
+"""Names of columns that describe a text, and may have been written with hindsight."""
 _OF_PERIODS = re.compile("(?i)start|begin|from|since|week|month|quarter|period|fiscal")
 _CLOCK = r"^\D{0,3}\d\d?:\d\d[\d:.]*\D*([+-][\d:]+)?$"
 _LONGEST_TIME = 70
@@ -99,6 +101,7 @@ def text_columns(table: pa.Table, batch: Batch) -> Named:
         named = named | _rest_of_time(free, table[named["ts"]]) | ({CLOCK: told[CLOCK]} if CLOCK in told else {})
     elif not (named["url"] and kind == "tweets" and mostly(table[named["url"]], TWEET_ADDRESS)):
         raise ArchiveError(f"no time column among {listed}; name it with --map ts=COLUMN")
+    named |= _other_prose(free, named, batch)
     if renamed := [
         f"{field} from {printable(name)}" for field, name in named.items() if plain(name) not in (field, "")
     ]:
@@ -143,6 +146,16 @@ def _content(table: pa.Table, told: Named) -> Named:
     return {field: name for field, name in found.items() if name}
 
 
+def _other_prose(table: pa.Table, named: Named, batch: Batch) -> Named:
+    """Return the longest unused column of prose as the text if there is only a title, and report the others."""
+    unused = [name for name in _with_prose(table) if name not in named.values()]
+    bodies = [name for name in unused if "text" not in named and not _OF_LABELS.search(name)]
+    body = max(bodies, key=lambda name: fmean(map(len, sample(table[name]))), default="")
+    if left_out := [name for name in unused if name != body]:
+        batch.note(f"the texts in {printable(', '.join(left_out))} are left out (--map text=COLUMN)")
+    return {"text": body} if body else {}
+
+
 def _kind(table: pa.Table, content: Named, batch: Batch) -> str:
     if batch.settings.kind in TEXT_KINDS:
         return batch.settings.kind
@@ -162,13 +175,20 @@ def _details(table: pa.Table, kind: str) -> Named:
     fields = {field: names for field, names in SYNONYMS[kind].items() if field not in ("ts", "title", "text")}
     named = {field: _first(_called(flat, names)) for field, names in fields.items()}
     own = [name for name in flat.column_names if not _OF_OTHERS.search(name) and "." not in name]
-    named["url"] = named["url"] or _first(name for name in own if mostly(flat[name], r"^https?://\S+$"))
+    named["url"] = _link(flat, named["url"], own)
     keys = _called(table, fields["key"])
     hinted = (name for name in own if re.search("(?i)ticker|symbol", name))
     unnamed = (name for name in own if name.isdigit() and mostly(flat[name], "^[^a-z]*[A-Z]"))
     possible = (*keys, *_called(table, POSSIBLE_KEY.split()), *hinted, *unnamed)
     worded = (name for name in keys if not mostly(table[name], r"^(\d{1,3}|-?\d*\.\d+)$"))
     return named | {"key": _first(name for name in possible if are_symbols(table[name])) or _first(worded)}
+
+
+def _link(table: pa.Table, known: str, others: list[str]) -> str:
+    """Return the column of the texts' own addresses: the `known` one if it varies, or else the one that varies most."""
+    links = (name for name in others if mostly(table[name], r"^https?://\S+$"))
+    distinct = {name: len(set(sample(table[name]))) for name in (known, *links) if name}
+    return known if distinct.get(known, 0) > 1 else max(distinct, key=distinct.__getitem__, default="")
 
 
 def is_from_reddit(table: pa.Table, batch: Batch) -> bool:
@@ -211,6 +231,7 @@ def _sampled_times(column: pa.ChunkedArray) -> list[Written]:
     if pa.types.is_nested(column.type):
         return []
     values = sample(times(column, "").cast(pa.timestamp("ns", "UTC")).cast(pa.string()) if is_unix(column) else column)
+    values = [" ".join(value.split()) for value in values]
     read = [read_time(value) for value in values if len(value) < _LONGEST_TIME and "://" not in value]
     is_readable = 2 * sum(time != Written() for time in read) > len(values)
     return [time for time in read if time.date] if is_readable else []

@@ -27,7 +27,12 @@ IN_SOURCE = """
 OF_FORUMS = "subreddit selftext upvote_ratio comms_num link_flair_text"
 AUTHOR = """
     author author_username user_screen_name user_username screen_name handle username user user_name author_name
-    作者 用户名 用户昵称 投稿者 작성자 글쓴이 автор autor auteur usuario user_id author_id
+    nickname user_nickname nick display_name 作者 用户名 用户昵称 昵称 暱稱 博主 发布者 投稿者 작성자 글쓴이 닉네임
+    автор autor auteur usuario user_id author_id
+"""
+REPOSTS = """
+    retweets retweet_count retweets_count nretweets public_metrics_retweet_count reposts repost_count reposts_count
+    repost_num repost reblogs_count share_count forward_count 转发数 转发量 转发 轉發數
 """
 TITLE = """
     title headline headlines titles heading headline_text headline_main web_title 标题 新闻标题 公告标题 標題 新聞標題

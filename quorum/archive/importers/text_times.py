@@ -35,7 +35,6 @@ TWEET_ADDRESS = r"[/.](?:twitter|x)\.com/(?P<author>\w+)/status/(?P<id>\d+)"
 TWITTER_EPOCH_MS, TWITTER_COUNTER_BITS = 1_288_834_974_657, 22
 MAX_MIDNIGHTS = 0.05
 """Share of rows that may really be from midnight. Of times rounded to the hour, 4 % are."""
-MIN_WITNESSES = 10
 NIGHT_HOURS = range(1, 6)
 _UNIX = r"^([1-9]\d{8,9}(\d{3}){0,3}(\.\d+)?|1(\.\d+)?e\+\d+)$"
 _ZONES_OF_SCRIPTS = {
@@ -163,20 +162,19 @@ def _assumed_zone(picked: Picked, name: str, local: Ints, batch: Batch) -> tuple
     for script, zone in _ZONES_OF_SCRIPTS.items():
         if mostly(picked["title" if "title" in picked else "text"], script):
             if not name.isascii() or _has_quiet_nights(local, zone):
-                return zone, ", where their language is spoken"
-            return "UTC", f", which delays them if they are in {zone}"
+                return zone, ", where their language is spoken; if they are in UTC, the texts arrive too early"
+            return "UTC", f", because many would be at night in {zone}; if they are local, the texts arrive late"
     return DEFAULT_ZONE, ", which delays them if they are in UTC or any other zone east of it"
 
 
 def _has_quiet_nights(local: Ints, zone: str) -> bool:
-    """Return whether few times are at night, although they cover the day or, if in UTC, would mostly be at night."""
+    """Return whether few times are at night, or far fewer than if they were in UTC."""
     local = np.unique(local)
-    if len(local) < MIN_WITNESSES:
-        return False
     offset = local - _in_utc(local, zone)
-    hours, hours_if_utc = (each % NS_PER_DAY // NS_PER_HOUR for each in (local, local + offset))
-    is_telling = len(set(hours)) >= MIN_WITNESSES or np.isin(hours_if_utc, NIGHT_HOURS).mean() > 1 / 2
-    return bool(is_telling and np.isin(hours, NIGHT_HOURS).mean() < 1 / 10)
+    at_night, if_utc = (
+        np.isin(each % NS_PER_DAY // NS_PER_HOUR, NIGHT_HOURS).sum() for each in (local, local + offset)
+    )
+    return bool(at_night <= max(len(local) / 10, if_utc / 2))
 
 
 def _times_in_ids(picked: Picked) -> Ints:

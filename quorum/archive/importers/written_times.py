@@ -65,6 +65,9 @@ _CLOCK = re.compile(
     re.IGNORECASE,
 )
 _HALF = re.compile(r"(?i)(\d *p\.? ?m\b|오후|下午|晚上|午後)|\d *a\.? ?m\b|오전|上午|午前")
+_DEVICE = re.compile(r"(来自|來自| via ).*")
+_REMARK = re.compile(r"(?!.*(\d:\d\d|\d[-/.年년] ?\d+[-/.月월]|(19|20)\d\d))\W*[^\W\d]")
+"""Words after a time, unless they contain another, such as that of an update."""
 _NAMED_ZONE = re.compile(rf"\b(?:America|Asia|Europe|Australia|Africa|US)/\w+|(?<![A-Za-z])(?:{'|'.join(ZONES)})\b")
 
 
@@ -83,7 +86,7 @@ def read_time(text: str, form: str = "") -> Written:
     if "%y" in form.lower():
         with suppress(ValueError, re.error):
             text = datetime.strptime(text.strip(), form).isoformat()  # noqa: DTZ007
-    text = text.strip()[:100]
+    text = _DEVICE.sub("", " ".join(text.split())[:100])
     if compact := _COMPACT.match(text):
         text = (
             "{}-{}-{} ".format(*compact.groups()) + ":".join(filter(None, compact.groups()[3:])) + text[compact.end() :]
@@ -96,8 +99,9 @@ def read_time(text: str, form: str = "") -> Written:
         return Written()
     if (half := _HALF.search(text)) and hour <= 12:  # noqa: PLR2004
         hour = hour % 12 + (12 if half[1] else 0)
+    before, after = text[: clock.start()], text[clock.end() :]
     return Written(
-        _date(f"{text[: clock.start()]} {text[clock.end() :]}"),
+        _date(f"{before} {after}") or (_date(before) if _REMARK.match(after) else ()),
         hour * NS_PER_HOUR + minute * NS_PER_MIN + second * NS_PER_S + int((clock[4] or "").ljust(9, "0")),
         f"{clock[5]}{clock[6]:0>2}{clock[7] or '00'}" if clock[5] else zone,
     )

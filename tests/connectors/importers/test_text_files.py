@@ -28,6 +28,11 @@ def stored(folder: Path, content: str | bytes, name: str = "f.csv", **options: A
     ]
 
 
+def notes(folder: Path, content: str) -> str:
+    (report,) = imported(text_file(folder / "f.csv", content), Settings(), dry=True)
+    return "\n".join(report.notes)
+
+
 @pytest.mark.parametrize(
     "written",
     [
@@ -223,10 +228,46 @@ def test_the_article_stands_in_for_a_blank_summary(tmp_path: Path) -> None:
     assert {row["title"]: row["text"] for row in found} == {"One": STORY, "Two": OTHER}
 
 
-@pytest.mark.parametrize("hour", [20, 12])
-def test_chinese_times_are_local_if_utc_would_put_them_at_night(tmp_path: Path, hour: int) -> None:
-    lines = "".join(f"2020-07-17 {hour}:0{minute},公司发布年度报告{minute}\n" for minute in range(10))
-    assert stored(tmp_path, f"date,title\n{lines}")[0]["at"] == NOON
+@pytest.mark.parametrize(
+    ("title", "hours", "zone", "first"),
+    [
+        ("公司发布年度报告", [20], "Asia/Shanghai", NOON),
+        ("반도체 회사의 실적", [9, 11, 15], "Asia/Seoul", "2020-07-17T00:00:00Z"),
+        ("반도체 회사의 실적", [5, 10, 16, 17, 18], "Asia/Seoul", "2020-07-16T20:00:00Z"),
+        ("반도체 회사의 실적", [1, 3, 6], "UTC", "2020-07-17T01:00:00Z"),
+    ],
+)
+def test_asian_times_are_local_unless_that_puts_them_at_night(
+    tmp_path: Path, title: str, hours: list[int], zone: str, first: str
+) -> None:
+    content = "date,title\n" + "".join(f"2020-07-17 {hour}:00,{title}{hour}\n" for hour in hours)
+    assert f"taken as {zone}, " in notes(tmp_path, content)
+    assert stored(tmp_path, content)[0]["at"] == first
+
+
+@pytest.mark.parametrize("name", ["Cuerpo", "firstSentence"])
+def test_prose_beside_a_title_is_the_body_or_is_named(tmp_path: Path, name: str) -> None:
+    content = f"date,title,kicker,{name},reason\n{NOON},{STORY},Only on our site,{OTHER},{OTHER} and fell later\n"
+    assert "the texts in kicker, reason are left out" in notes(tmp_path, content)
+    assert stored(tmp_path, content)[0]["text"] == OTHER
+
+
+@pytest.mark.parametrize("name", ["updateCheckUrl", "url"])
+def test_the_link_is_the_address_that_varies(tmp_path: Path, name: str) -> None:
+    lines = "".join(f"{NOON},{STORY} {n},https://wire/check,https://wire/{n}\n" for n in (1, 2))
+    found = stored(tmp_path, f"date,title,{name},shareURL\n{lines}")
+    assert {row["url"] for row in found} == {"https://wire/1", "https://wire/2"}
+
+
+@pytest.mark.parametrize("words", ["来自iPhone", "来自iPhone 11 Pro", "转赞人数超过100", " " * 70 + "来自MT 7"])
+def test_posts_of_weibo(tmp_path: Path, words: str) -> None:
+    (row,) = stored(tmp_path, f"nickname,content,time,repost\nann,公司发布年度报告,2020年07月17日 20:00 {words},7\n")
+    assert (row["at"], row["author"], row["retweets"]) == (NOON, "ann", 7)
+
+
+def test_the_time_of_an_update_is_not_skipped_as_a_remark(tmp_path: Path) -> None:
+    with pytest.raises(ArchiveError, match="cannot be read"):
+        stored(tmp_path, f"date,title\n2020-07-17 08:00 updated 2020-07-18 09:00,{STORY}\n")
 
 
 @pytest.mark.parametrize("cell", ["", "soon"])

@@ -40,6 +40,8 @@ class Batch:
     """Whether the source has the time at which each event occurred. If not, the time of receipt is used."""
     numbered: bool = True
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
+    time_cells: pa.Table | None = None
+    """`#row` and the cells with each row's time as the file has them, for messages."""
     vendor: Vendor = UNKNOWN
     told: Facts = field(default_factory=dict)
     """What the file tells about all of its instruments."""

@@ -12,7 +12,7 @@ import pyarrow.compute as pc
 from quorum.archive.importers.bar_prices import bar_prices
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.clues import of_rows
-from quorum.archive.importers.column_mapping import LEVEL, Picked
+from quorum.archive.importers.column_mapping import CLOCK, LEVEL, Picked
 from quorum.archive.importers.column_names import OHLC
 from quorum.archive.importers.column_types import booleans, floats, integers, sides, times
 from quorum.archive.importers.corporate_actions import ACTIONS, has_no_actions, note_actions_known, note_adjustment
@@ -37,6 +37,7 @@ _VALUES = {*_PRICES, *ACTIONS, "pre_close", "rate", "size", "volume", "bid_size"
 def market_batch(picked: Picked, batch: Batch) -> Batch:
     """Fill the batch with these columns. Unreadable values become null. Raises ArchiveError."""
     picked = of_symbol(picked, batch)
+    batch.time_cells = pa.table({name: picked[name] for name in (ROW, "ts", CLOCK, "observed_at") if name in picked})
     if "is_snapshot" in picked:
         picked = quotes_of_changes(with_times(picked, batch), batch)
     else:

@@ -19,7 +19,7 @@ from quorum.schemas.errors import ArchiveError
 _ORNAMENT = r"^(?:US|HK|[ACR])\$|[$€£¥₹₩₽₺₫฿円元원]|[\x{a0}\x{202f}]"
 _GROUPING = {".": ",", ",": "."}
 _EXPONENTS = {"K": "e3", "k": "e3", "M": "e6", "B": "e9", "万": "e4", "萬": "e4", "亿": "e8", "億": "e8"}
-_BLANK = r"^\s*(-*|\.|null|NULL|None|NaN|nan|N/?A|#N/A( N/A)?|n/a|ND)\s*$"
+_BLANK = r"^\s*(-*|\.|(?i:null|none)|NaN|nan|N/?A|#N/A( N/A)?|n/a|ND)\s*$"
 
 
 def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:

@@ -29,7 +29,7 @@ import pyarrow.parquet as pq
 
 from quorum.archive.importers.column_names import KNOWN, SYNONYMS, plain
 from quorum.archive.importers.encodings import as_utf8
-from quorum.archive.importers.report import Report
+from quorum.archive.importers.report import PLACEHOLDER, Report
 from quorum.archive.importers.text_layouts import csv_layout, has_stray_quotes, json_texts, names_texts
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.extras import not_installed
@@ -53,6 +53,8 @@ _PACKED: dict[bytes, Callable[[io.BytesIO], Any]] = {
     b"\xfd7zXZ": lzma.open,
     b"\x28\xb5\x2f\xfd": lambda file: pa.CompressedInputStream(file, "zstd"),
 }
+_PLACEHOLDERS = r"(?i)^\W*((null|none|nil|na[nt]|n/?a|undefined)\b\W*)+$"
+_TIME = re.compile(r"\d:\d\d|\d[-/.年]\w{1,3}[-/.月]\d|^\d{8}")
 _QUOTED = re.compile(r'"[^"]*"')
 _VALUE = re.compile(r"\W{0,2}\d[\d\W]*([TZKMBe][\d\W]*)*$")
 
@@ -204,8 +206,19 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
         elif n == end and len(row) == len(names) and not any(row[1:]):
             names, end = [row[0], *names[1:]], n + 1
     if width == len(names) + 1 and all(len(row) != len(names) for row in rows[start:]):
-        names = [*names, ""] if not rows[start][-1] else ["", *names]  # a separator at the end, or R's row names
+        names = _with_unnamed(names, rows[start])
     return separator, end, names[:width] if width and not any(names[width:]) else names
+
+
+def _with_unnamed(names: list[str], row: list[str]) -> list[str]:
+    """Add the column that a header lacks, if it comes from a separator at the end or from R's row names."""
+    if not row[-1]:
+        return [*names, ""]
+    is_time_in_place = any(
+        plain(name) in SYNONYMS["bars"]["ts"] and _TIME.search(cell) and not _TIME.search(following)
+        for name, cell, following in zip(names, row, row[1:], strict=False)
+    )
+    return names if is_time_in_place else ["", *names]
 
 
 def _csv(data: bytes, report: Report) -> pa.Table:
@@ -245,16 +258,40 @@ def _csv(data: bytes, report: Report) -> pa.Table:
         )
         if padded != data:
             return _csv(padded, report)
+    _report_skipped(skipped, table, report)
     count = table.num_rows + len(skipped)
-    for row in skipped:
-        if row.number == count and row.actual_columns == 1 and not re.match(r"\W*\d", row.text):
-            report.notes.append(f"the last line is no data: {printable(row.text)}")
-        else:
-            report.drop(f"expected {len(names)} fields, as in the header", 1, f"row {row.number}: {row.text}")
-    if not skipped:
-        return with_positions(table)
     places = np.delete(np.arange(1, count + 1), np.array([row.number - 1 for row in skipped], np.int64))
     return table.append_column(ROW, pa.array(places))
+
+
+def _report_skipped(skipped: list[pa_csv.InvalidRow], table: pa.Table, report: Report) -> None:
+    """Count the rows with another number of fields than the header. Raises ArchiveError if there are no others."""
+    for row in skipped:
+        if row.number == len(table) + len(skipped) and row.actual_columns == 1 and not re.match(r"\W*\d", row.text):
+            report.notes.append(f"the last line is no data: {printable(row.text)}")
+        elif re.match(_PLACEHOLDERS, row.text):
+            report.drop(PLACEHOLDER, 1, f"row {row.number}")
+        elif table.num_rows:
+            report.drop(f"expected {table.num_columns} fields, as in the header", 1, f"row {row.number}: {row.text}")
+        else:
+            raise ArchiveError(
+                f"the header has {table.num_columns} fields, but row {row.number} has {row.actual_columns}"
+                f" ({printable(row.text)}), and no other row fits; give the header one name for each field"
+            )
+
+
+def without_placeholders(table: pa.Table, report: Report) -> pa.Table:
+    """Drop and count rows such as `Null,Null,Null`, which scrapers write for a page that they could not read."""
+    if set(table.drop_columns(ROW).schema.types) != {pa.string()}:
+        return table
+    is_void = pc.match_substring_regex(table[0], _PLACEHOLDERS).fill_null(fill_value=False)
+    if not pc.any(is_void).as_py():
+        return table
+    for column in table.drop_columns(ROW).columns:
+        is_void = pc.and_(is_void, pc.match_substring_regex(column, _PLACEHOLDERS).fill_null(fill_value=True))
+    if len(rows := table[ROW].filter(is_void)):
+        report.drop(PLACEHOLDER, len(rows), f"row {rows[0]}")
+    return table.filter(pc.invert(is_void))
 
 
 def _distinct(names: Sequence[str]) -> list[str]:

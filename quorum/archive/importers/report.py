@@ -14,6 +14,7 @@ CONFLICT = "same id as another row but other values"
 MINOR = "a second bar of the same time with little volume, as from an exchange's odd lots"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
 BLANK = "prices are blank, as when nobody traded"
+PLACEHOLDER = "the row has only placeholders, such as null"
 NO_TEXT = "the row has no text"
 Adjustment = Literal["", "raw", "unadjusted", "adjusted"]
 Unmodeled = Literal[
@@ -130,5 +131,5 @@ class Report(msgspec.Struct, kw_only=True):
         return {
             reason: each
             for reason, each in self.dropped.items()
-            if reason not in (DUPLICATE, MINOR, BLANK, NO_TEXT, SUSPICIOUS)
+            if reason not in (DUPLICATE, MINOR, BLANK, NO_TEXT, PLACEHOLDER, SUSPICIOUS)
         }

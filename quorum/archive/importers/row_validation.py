@@ -10,6 +10,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.column_checks import CHECKS, Mask, bad_depth, faults
 from quorum.archive.importers.batch import Batch, set_column
+from quorum.archive.importers.column_types import strings
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.report import CONFLICT, DUPLICATE, MINOR
 from quorum.archive.importers.row_statistics import kept_below_zero, measure
@@ -32,6 +33,7 @@ def examine(batch: Batch) -> pa.Table:
     """
     names = SCHEMAS[batch.kind].names
     _keep_requested_time(batch)
+    _drop_undated(batch)
     required = (name for name in names if name != "number" or batch.numbered)
     batch.drop(
         (name, "is missing or cannot be read", batch.table[name].is_null().to_numpy())
@@ -61,6 +63,22 @@ def _keep_requested_time(batch: Batch) -> None:
             batch.note(f"{is_early.sum():,} bars were left out, because an archive begins in {utc(EARLIEST_NS)[:4]}")
             batch.table = batch.table.filter(~is_early)
     batch.report.rows_outside = before - batch.table.num_rows
+
+
+def _drop_undated(batch: Batch) -> None:
+    """Drop and count rows without a time, and quote the first as the file has it."""
+    occurred, observed = batch.table["occurred_at"], batch.table["observed_at"]
+    if not (occurred.null_count or observed.null_count):
+        return
+    is_undated = pc.or_(occurred.is_null(), observed.is_null())
+    rows = batch.table[ROW].filter(is_undated)
+    example = f"row {rows[0]}"
+    if (cells := batch.time_cells) is not None:
+        own = cells.filter(pc.equal(cells[ROW], rows[0])).drop_columns(ROW)
+        written = " ".join(strings(column)[0].as_py() or "" for column in own.columns)
+        example += f": {written!r}"
+    batch.report.drop("the time is missing or cannot be read", len(rows), example)
+    batch.table = batch.table.filter(pc.invert(is_undated))
 
 
 def _sort(batch: Batch) -> None:

@@ -22,7 +22,15 @@ from quorum.archive.importers.import_checks import Vetting
 from quorum.archive.importers.lean import is_lean, is_lean_actions, lean_actions, pick_lean
 from quorum.archive.importers.market import market_batch
 from quorum.archive.importers.previous_imports import PreviousImports, Source
-from quorum.archive.importers.raw_tables import NO_ROWS, ROW, UNREADABLE, Progress, members, read_table
+from quorum.archive.importers.raw_tables import (
+    NO_ROWS,
+    ROW,
+    UNREADABLE,
+    Progress,
+    members,
+    read_table,
+    without_placeholders,
+)
 from quorum.archive.importers.report import Report
 from quorum.archive.importers.row_validation import examine
 from quorum.archive.importers.series import series_batch
@@ -201,6 +209,7 @@ def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Bat
         yield from read_binance(data, batch.settings, batch.report)
         return
     table, report = read_table(data, path, batch.report, batch.settings.encoding), batch.report
+    table = without_placeholders(table, report)
     if not table.num_rows and not report.dropped:
         return
     if is_lean_actions(path):

@@ -31,6 +31,7 @@ MIN_NUMBERED_ROWS = 10
 """Number of rows from which short ids are taken as row numbers, which another file would repeat."""
 _NAME_IN_OBJECT = r"""^\{.*?['"](?:username|screen_name|name|title|displayName)['"]: *(?:'([^']*)'|"([^"]*)").*"""
 _MARKUP = r"(<|&lt;)(/(p|a|b|em|div|span|strong|li)|br ?/?)(>|&gt;)"
+_NO_TEXTS = ("", "[]", "[deleted]", "[removed]", "null", "Null", "NULL", "None", "nan", "NaN", "N/A")
 _PLACE = "#place"
 """Column with each text's index in the table. `ROW` cannot serve, since a row of the file may have several texts."""
 _SITE = r"^https?://(?:www\.)?(?P<author>[^/?#@]+)(?:[/?#]|$)"
@@ -73,7 +74,7 @@ def _without_blanks(table: pa.Table, named: Named, batch: Batch) -> pa.Table:
     is_blank = pa.scalar(value=True)
     for name in (named[field] for field in ("title", "text") if field in named):
         cells = pc.utf8_trim_whitespace(strings(table[name]).fill_null(""))
-        is_blank = pc.and_(is_blank, pc.is_in(cells, pa.array(["", "[]", "[deleted]", "[removed]", name])))
+        is_blank = pc.and_(is_blank, pc.is_in(cells, pa.array([*_NO_TEXTS, name])))
     if len(rows := table[ROW].filter(is_blank)):
         batch.report.drop(NO_TEXT, len(rows), f"row {rows[0]}")
     return table.filter(pc.invert(is_blank))

@@ -88,6 +88,13 @@ def _check_currency(key: str, symbol: str, facts: Facts) -> None:
         )
 
 
+def known_kind(key: str, batch: Batch) -> str:
+    """Return an instrument's kind if the user or the source tells it, or else ""."""
+    told = batch.clues[key].facts if key in batch.clues else {}
+    kind = of_instrument(key, told | stated_facts(batch.settings.define)).get("kind")
+    return kind.value if kind and kind.origin != "assumed" else ""
+
+
 def shared_calendar(batch: Batch) -> str:
     """Return the calendar of the stock exchange at which all of a batch's instruments are known to be listed, or ""."""
     stated, found = stated_facts(batch.settings.define), set()

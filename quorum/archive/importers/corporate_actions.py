@@ -21,14 +21,13 @@ from msgspec.structs import replace
 
 from quorum.archive.column_checks import Floats, Mask
 from quorum.archive.importers.batch import Batch
-from quorum.archive.importers.clues import shared_calendar
+from quorum.archive.importers.clues import known_kind, shared_calendar
 from quorum.archive.importers.column_mapping import Picked
 from quorum.archive.importers.column_types import is_text, strings, times
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import NO_ROWS, ROW
 from quorum.archive.importers.symbols import instruments, of_symbol
-from quorum.archive.instruments.names import METALS, of_instrument
-from quorum.archive.instruments.stated import stated_facts
+from quorum.archive.instruments.names import METALS
 from quorum.archive.instruments.trading_hours import bars_between
 from quorum.archive.layout import SCHEMAS, by_value
 from quorum.connectors.external_data import printable, utc
@@ -191,10 +190,8 @@ def note_actions_known(key: str, batch: Batch) -> None:
 
 def has_no_actions(key: str, batch: Batch) -> bool:
     """Return whether an instrument is known to be a future, an index or a metal, which neither pay nor split."""
-    kind = of_instrument(key, batch.clues[key].facts | stated_facts(batch.settings.define)).get("kind")
-    if kind is None or kind.origin == "assumed":
-        return False
-    return kind.value in ("future", "index") or (kind.value == "forex" and pair_of(key)[0] in METALS)
+    kind = known_kind(key, batch)
+    return kind in ("future", "index") or (kind == "forex" and pair_of(key)[0] in METALS)
 
 
 # Lists

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from quorum.archive.column_checks import Floats, Ints, Mask
 from quorum.archive.importers.batch import Batch
+from quorum.archive.importers.clues import known_kind
 from quorum.archive.importers.report import Gaps, Outliers
 from quorum.archive.layout import MARKET_KINDS, by_value
 from quorum.connectors.external_data import utc
@@ -38,6 +39,8 @@ SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 LEAST_REVERSE_SPLIT = 1.75
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
+USUAL_BARS, CRASH_FACTOR = 20, 3
+"""A crash has this many times the median range or volume of the bars before it."""
 
 
 def measure(batch: Batch) -> None:
@@ -103,7 +106,8 @@ def kept_below_zero(batch: Batch) -> Mask:
                 firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
                 batch.report.unmodeled.setdefault(key, {})["negative prices"] = at[firsts].tolist()
     if kept.any():
-        batch.report.notes.append("prices below zero were kept; unless this is a future, check the file")
+        are_futures = all(known_kind(key, batch) == "future" for key in set(keys[kept]))
+        batch.note("prices below zero were kept" + ("" if are_futures else "; unless this is a future, check the file"))
     return kept
 
 
@@ -114,8 +118,20 @@ def _follow_splits(table: pa.Table) -> Mask:
     is_large = (gaps < 1 / SMALL_SPLITS[-1]) | (gaps > LEAST_REVERSE_SPLIT)
     found: Mask = is_large & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
     for split in SMALL_SPLITS:  # reverse splits are larger
-        found |= np.isclose(1 / gaps, split, rtol=OVERNIGHT_MOVE / 3)
+        for before in np.flatnonzero(np.isclose(1 / gaps, split, rtol=OVERNIGHT_MOVE / 3)).tolist():
+            found[before] |= not _is_crash(table[max(before + 1 - USUAL_BARS, 0) : before + 2])
     return found
+
+
+def _is_crash(bars: pa.Table) -> bool:
+    """Return whether the last bar is unusually wide or busy, or locked at a limit. A split leaves trading as it was."""
+    ranges, volumes = bars["high"].to_numpy() / bars["low"].to_numpy() - 1, bars["volume"].to_numpy()
+    usual_range = float(np.median(ranges[:-1]))
+    is_wide = ranges[-1] > max(CRASH_FACTOR * usual_range, OVERNIGHT_MOVE)
+    is_busy = volumes[-1] > CRASH_FACTOR * np.median(volumes[:-1]) > 0
+    is_locked = usual_range > 0 and ranges[-1] == 0
+    is_daily = bars["interval_ns"][0].as_py() >= NS_PER_DAY  # a session's first minutes are always busy
+    return bool(is_wide or (is_daily and (is_busy or is_locked)))
 
 
 def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers | None]:

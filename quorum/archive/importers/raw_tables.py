@@ -282,11 +282,11 @@ def _report_skipped(skipped: list[pa_csv.InvalidRow], table: pa.Table, report: R
 
 def without_placeholders(table: pa.Table, report: Report) -> pa.Table:
     """Drop and count rows such as `Null,Null,Null`, which scrapers write for a page that they could not read."""
-    if set(table.drop_columns(ROW).schema.types) != {pa.string()}:
+    if {field.type for field in table.schema if field.name != ROW} != {pa.string()}:
         return table
-    is_void = pc.match_substring_regex(table[0], _PLACEHOLDERS).fill_null(fill_value=False)
-    if not pc.any(is_void).as_py():
+    if all(cell and cell[0].isdigit() for cell in pc.min_max(table[0]).as_py().values()):  # faster than the pattern
         return table
+    is_void = table[0].is_valid()
     for column in table.drop_columns(ROW).columns:
         is_void = pc.and_(is_void, pc.match_substring_regex(column, _PLACEHOLDERS).fill_null(fill_value=True))
     if len(rows := table[ROW].filter(is_void)):

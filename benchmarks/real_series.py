@@ -6,7 +6,14 @@ The rule is long with all equity while the close is above its mean of 50 bars, a
 The loop shares no code with Quorum, and takes only cash and lot size from the book. The last column shows what whole
 lots changed. Exits with 1 if a result is off by more than 0.1 %, or if a file is missing.
 
-EEM misses by 0.8 %. It lacks many sessions before 2003, and an entry expires there while the loop's waits.
+34 of the 40 series are within that. In five others, an entry expires in a gap while the loop's waits:
+
+- EEM (-0.8 %), GAZP (+0.8 %) and 500325 (+9.1 %) have gaps in their prices.
+- HPG (-0.8 %) has no calendar that knows Vietnam's New Year.
+- CBA.AX (-41.5 %) has one new price a month and no volume before 1999. One exit there also fills on an ex-dividend day,
+  at a repeated price.
+
+600036.SH (+59.8 %) gets the dividends and bonus shares that its `pre_close` shows, which the loop ignores.
 
 It reads the real data, and the clones that `python -m tests.clones` lists.
 """

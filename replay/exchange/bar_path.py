@@ -12,7 +12,8 @@ import msgspec
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
-from quorum.replay.exchange.state import Moment, Seen, is_covered, is_quoted
+from quorum.replay.exchange.state import Moment, Seen
+from quorum.replay.exchange.tape import is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.market import sides_of
 

@@ -15,6 +15,7 @@ from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR, QUOTE
 from quorum.agents.common.margin import Holding, available, cushion, liquidation_price, price_after
 from quorum.agents.common.money import (
+    ONE,
     ZERO,
     add,
     divide,
@@ -32,7 +33,8 @@ from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.market_rules import day_offset_ns
-from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
+from quorum.replay.exchange.state import ExchangeState, Funding, Moment
+from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied
@@ -86,8 +88,15 @@ class Clearing:
             return amount, ZERO
         if not self.rates.exchanges:
             return ZERO, amount
-        rate = rate or self.rates.of(currency, self.tape.read().last_price)
+        rate = rate or self._rate_of(currency)
         return converted(subtract(amount, financed), rate), financed
+
+    def rate(self, k: int) -> Decimal:
+        """Return the last rate of the `k`-th instrument's currency."""
+        return self._rate_of(self.rates.foreign[k]) if k in self.rates.foreign else ONE
+
+    def _rate_of(self, currency: str) -> Decimal:
+        return self.rates.of(currency, self.tape.read().last_price)
 
     def rate_of_fill(self, k: int, price: Decimal, at: int | None = None) -> Decimal | None:
         """Return the rate for a fill at a time, or else now; None in the book's currency. A pair converts itself.
@@ -114,12 +123,12 @@ class Clearing:
         held = self.holding(k)
         if k not in self.rates.foreign:
             return held
-        rate = self.rates.at(k, self.tape.read().last_price)
+        rate = self.rate(k)
         return held._replace(cost=converted(held.cost, rate), rate=rate)
 
     def holding(self, k: int) -> Holding:
         """Return a position at its last price, in its quote currency."""
-        own, price = self.state.held[k], exact(self.tape.read().last_price.item(k))
+        own, price = self.state.held[k], exact(self.tape.read_one(k).last_price.item(k))
         return Holding(self.book.instruments[k], own.quantity, own.cost, price)
 
     def holdings(self) -> dict[int, Holding]:
@@ -163,7 +172,7 @@ class Clearing:
         """Return when a contract is settled, or NEVER. A bar that ends with it may come late, and is waited for."""
         if not (expires_at := self.costs[k].expires_at):
             return NEVER
-        starts_at, ends_at = next_bar(self.tape.read(), k, self.calendars[k])
+        starts_at, ends_at = next_bar(self.tape.read_one(k), k, self.calendars[k])
         wait_ns = LATE_BAR_S * NS_PER_S if starts_at < expires_at == ends_at else 0
         return max(expires_at + wait_ns, self.state.held[k].known_at) + 1
 
@@ -202,7 +211,7 @@ class Clearing:
         per_unit = multiply(multiply(held.price, held.instrument.multiplier), exact(rate.rate))
         funding, quantity = Funding(rate.id, rate.occurred_at, per_unit), own.quantity
         if own.orders or quantity:
-            priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read().last_at.item(k)
+            priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read_one(k).last_at.item(k)
             own.fundings = tuple(each for each in (*own.fundings, funding) if each.at > priced_at)
         for at, change in own.fills:
             if at > rate.occurred_at:

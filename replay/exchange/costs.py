@@ -29,7 +29,8 @@ from quorum.agents.common.money import (
 )
 from quorum.replay.exchange.fill_check import check_fill
 from quorum.replay.exchange.matching import Hit, Liquidity
-from quorum.replay.exchange.state import Moment, Tape, Working
+from quorum.replay.exchange.state import Moment, Working
+from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument, VenueSettings
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
@@ -209,7 +210,7 @@ class Costs:
             if level <= ZERO or all(tick and remainder(level, tick) for tick in (instrument.tick_size, *earlier)):
                 return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"
         if instrument.min_notional and not order.reduce_only:
-            price = price or exact(tape.read().last_price.item(index))
+            price = price or exact(tape.read_one(index).last_price.item(index))
             notional = multiply(multiply(price, quantity), instrument.multiplier)
             if price and notional < instrument.min_notional:
                 return f"notional {plain(notional)} is below the minimum of {instrument.min_notional}"

@@ -132,7 +132,7 @@ class Listing:
 
     def await_row(self, order: Working) -> None:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
-        seen = self._clearing.tape.read()
+        seen = self._clearing.tape.read_one(self.index)
         order.awaits_row = awaits_row(order, seen, self.index, self.calendar, self.held.orders.values())
 
     def follow(self, action: ActionApplied) -> list[Event]:
@@ -141,7 +141,7 @@ class Listing:
         self._clearing.record_action(self.index, action)
         if action.action == "delisting":
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
-        seen = self._clearing.tape.read()
+        seen = self._clearing.tape.read_one(self.index)
         seen.last_price[self.index] *= action.factor
         seen.previous_close[self.index] *= action.factor
         if action.action == "split":
@@ -196,7 +196,7 @@ class Listing:
 
     def end_on_time(self, order: Working) -> list[Event]:
         """End an order whose time is up, unless the open of the coming bar may have filled it."""
-        if is_offer(order) and (seen := self._clearing.tape.read()).source[self.index] == BAR:
+        if is_offer(order) and (seen := self._clearing.tape.read_one(self.index)).source[self.index] == BAR:
             if order.cancel_reason is None:
                 self.await_row(order)  # when it arrived, the bar of its expiry was not known
             if order.awaits_row:
@@ -454,7 +454,7 @@ class Listing:
 
     def _permitted(self, order: Working, hit: Hit, moment: Moment, wanted: Decimal) -> Decimal:
         """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
-        held, side, seen = self.held, order.request.side, self._clearing.tape.read()
+        held, side, seen = self.held, order.request.side, self._clearing.tape.read_one(self.index)
         bits = seen.bars_have.item(self.index)
         history = History(seen.previous_close.item(self.index), bool(bits & VOLUME), bool(bits & RANGE))
         obstacle: Obstacle
@@ -505,8 +505,7 @@ class Listing:
         return [*cancels, fill] if has_closed else [fill, *cancels]
 
     def _in_money(self, quantity: Decimal, per_unit: float) -> float:
-        rate = self._clearing.rates.at(self.index, self._clearing.tape.read().last_price)
-        return per_unit * float(quantity) * float(self._instrument.multiplier) * float(rate)
+        return per_unit * float(quantity) * float(self._instrument.multiplier) * float(self._clearing.rate(self.index))
 
     def _allowed(self, order: Working, hit: Hit, moment: Moment, price: Decimal) -> tuple[Decimal, str]:
         """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""

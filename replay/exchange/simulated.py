@@ -251,7 +251,7 @@ class SimulatedExchange:
             return []
         listing, clearing = self._listings[index], self._clearing
         events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
-        moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
+        moment = moment_of(frame, row, index, self._tape.read_one(index), listing.calendar)
         expires_at = clearing.costs[index].expires_at
         if moment and expires_at and _is_too_late(moment, expires_at):
             events, moment = events + self._settle(listing, moment.observed_at), None

@@ -12,18 +12,12 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.common.bars import price_of
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Columns, Frame
-from quorum.agents.common.kernels import Specialized, in_place, inlined
 from quorum.agents.common.money import ZERO, add, subtract
 from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 
-QUOTE_TIMEOUT_NS = NS_PER_MIN
-"""Once trades have gone on for longer than this without a quote, orders fill at trades."""
 VOLUME, RANGE = 1, 2
 """Bits of `Seen.bars_have`."""
 
@@ -254,90 +248,3 @@ def empty_state(instruments: Sequence[str]) -> ExchangeState:
     (price, earlier, close), bar = np.zeros((3, count)), np.zeros((count, 3))
     seen = Seen(source, price, last_at, next_at, bar, unquoted_since, has_depth, earlier, bars_have, close, next_day_at)
     return ExchangeState(tuple(instruments), [Held() for _ in instruments], seen)
-
-
-class Tape:
-    """The market rows that have passed. They are read only when something asks what they have shown."""
-
-    def __init__(self, seen: Seen, day_offsets: Sequence[int]) -> None:
-        """Continue from `seen`, which is updated in place.
-
-        `day_offsets` has each instrument's `market_rules.day_offset_ns`, or NEVER if its previous close is not needed.
-        """
-        self._day_offsets = np.array(day_offsets, np.int64)
-        self._seen, self._see = seen, Specialized(_see)
-        self._frame: Frame | None = None
-        self._lo = self._hi = 0
-        self._latest = seen.last_at.max(initial=0, keepdims=True)
-
-    def add(self, frame: Frame, lo: int, hi: int) -> None:
-        """Append the rows [lo, hi)."""
-        if frame is not self._frame:
-            self.read()
-            self._frame, self._lo = frame, lo
-        self._hi = hi
-
-    def read(self) -> Seen:
-        """Return what all rows so far have shown."""
-        if self._lo < self._hi and self._frame is not None:
-            self._see.call(self._frame.columns, self._lo, self._hi, self._seen, self._latest, self._day_offsets)
-            if self._frame.depth is not None:
-                rows = self._lo + np.flatnonzero(self._frame.depth[self._lo : self._hi])
-                self._seen.has_depth[self._frame.instrument[rows]] = 1
-            self._lo = self._hi
-        return self._seen
-
-    def priced_at(self) -> int:
-        """Return the time of the newest last price of any instrument."""
-        self.read()
-        return int(self._latest.item())
-
-
-@inlined
-def is_covered(seen: Seen, i: int, opened_at: int, length_ns: int) -> bool:
-    """Return whether ticks or shorter bars have shown prices of instrument `i` since a bar opened.
-
-    Orders have met those prices, so they must not meet the bar as well.
-    """
-    last_at = seen.last_at[i]
-    if seen.source[i] != BAR:
-        return bool(last_at >= opened_at)
-    return bool(last_at > opened_at and seen.next_at[i] - last_at < length_ns)
-
-
-@inlined
-def is_quoted(seen: Seen, i: int, traded_at: int) -> bool:
-    """Return whether instrument `i` still has quotes at the time of a trade."""
-    since = seen.unquoted_since[i]
-    return bool(seen.source[i] == QUOTE and (since == 0 or traded_at - since <= QUOTE_TIMEOUT_NS))
-
-
-@in_place
-def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray, day_offsets: np.ndarray) -> None:
-    """Update `seen` with rows [lo, hi), and keep the maximum of its `last_at` in `latest`."""
-    kind, instrument, number, occurred_at, _, values = frame
-    source, last_price, last_at, next_at, last_bar, unquoted_since, _, _, bars_have, previous_close, next_day_at = seen
-    for row in range(lo, hi):
-        i, at = instrument[row], occurred_at[row]
-        length_ns = int(values[row, 5]) if kind[row] == BAR else 0
-        if kind[row] == BAR and is_covered(seen, i, number[row], length_ns):
-            continue
-        if kind[row] != TRADE or not is_quoted(seen, i, at):
-            source[i], unquoted_since[i] = kind[row], 0
-        elif unquoted_since[i] == 0:
-            unquoted_since[i] = at
-        if kind[row] == BAR:
-            bars_have[i] |= (VOLUME if values[row, 4] > 0.0 else 0) | (RANGE if values[row, 1] > values[row, 2] else 0)
-        else:
-            bars_have[i] = 0
-        starts_at = number[row] if kind[row] == BAR else at
-        if day_offsets[i] != NEVER and (starts_at >= next_day_at[i] or length_ns >= NS_PER_DAY):
-            previous_close[i] = last_price[i]
-            next_day_at[i] = starts_at - (starts_at - day_offsets[i]) % NS_PER_DAY + NS_PER_DAY
-        if at > last_at[i]:
-            seen.earlier_price[i] = last_price[i]
-        goes_back = at < last_at[i] == latest[0]
-        last_price[i], last_at[i], next_at[i] = price_of(kind[row], values, row), at, at + length_ns
-        latest[0] = max(last_at) if goes_back else max(latest[0], at)
-        for column in range(3):
-            last_bar[i, column] = values[row, column]

@@ -1,0 +1,221 @@
+"""Keeps `Seen` up to date with the market rows that have passed.
+
+`Tape._see` defines what a row changes. Most rows never get there: an instrument's rows are read only when something
+asks about it, and by then later rows have overwritten what nearly all of them would change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Ints
+from quorum.agents.common.snapshot import NEVER
+from quorum.replay.exchange.state import RANGE, VOLUME, Seen
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+
+QUOTE_TIMEOUT_NS = NS_PER_MIN
+"""Once trades have gone on for longer than this without a quote, orders fill at trades."""
+MIN_INDEXED_ROWS = 100
+"""Reading every row of a shorter frame costs less than building its `_Index`."""
+
+
+class Tape:
+    """The market rows that have passed. They are read only when something asks what they have shown."""
+
+    def __init__(self, seen: Seen, day_offsets: Sequence[int]) -> None:
+        """Continue from `seen`, which is updated in place.
+
+        `day_offsets` has each instrument's `market_rules.day_offset_ns`, or NEVER if its previous close is not needed.
+        """
+        self._seen, self._day_offsets = seen, day_offsets
+        self._frame = Frame.of_events([], ())
+        self._index: _Index | None = None
+        self._lo = self._hi = 0
+        self._read_to: dict[int, int] = {}
+        """First unread row of the instruments that have been read beyond `_lo`."""
+
+    def add(self, frame: Frame, lo: int, hi: int) -> None:
+        """Append the rows [lo, hi)."""
+        if lo == hi:
+            return
+        if frame is not self._frame:
+            seen = self.read()
+            self._frame, self._lo = frame, lo
+            self._index = _Index(frame, lo, seen, self._day_offsets) if len(frame) - lo >= MIN_INDEXED_ROWS else None
+        self._hi = hi
+
+    def read(self) -> Seen:
+        """Return what all rows so far have shown."""
+        lo, hi = self._lo, self._hi
+        if lo < hi:
+            for row in self._index.needed(lo, hi) if self._index else range(lo, hi):
+                i = self._frame.instrument.item(row)
+                if row >= self._read_to.get(i, lo):
+                    self._see(i, row)
+            self._lo, self._read_to = hi, {}
+        return self._seen
+
+    def read_one(self, i: int) -> Seen:
+        """Return what the rows so far have shown of instrument `i`. The values of other instruments may be outdated."""
+        if self._index is None:
+            return self.read()
+        if (lo := self._read_to.get(i, self._lo)) < self._hi:
+            for row in self._index.needed_of(i, lo, self._hi):
+                self._see(i, row)
+            self._read_to[i] = self._hi
+        return self._seen
+
+    def priced_at(self) -> int:
+        """Return the time of the newest last price of any instrument."""
+        if self._index and self._index.is_newest[self._hi - 1]:
+            return self._frame.occurred_at.item(self._hi - 1)
+        return int(self.read().last_at.max())
+
+    def _see(self, i: int, row: int) -> None:
+        """Apply a row of instrument `i`. `_Index` must know of every field that is set here."""
+        frame, seen = self._frame, self._seen
+        kind, at, values = frame.kind.item(row), frame.occurred_at.item(row), frame.values[row].tolist()
+        if kind == BAR:
+            _, high, low, price, volume, interval_ns = values
+            starts_at, length_ns = frame.number.item(row), int(interval_ns)
+            if is_covered(seen, i, starts_at, length_ns):
+                return
+            seen.bars_have[i] = seen.bars_have.item(i) | (VOLUME if volume > 0.0 else 0) | (RANGE if high > low else 0)
+        else:
+            starts_at, length_ns, price = at, 0, values[0] if kind == TRADE else 0.5 * (values[0] + values[1])
+            seen.bars_have[i] = 0
+            if frame.depth is not None and frame.depth[row]:
+                seen.has_depth[i] = 1
+        if kind != TRADE or not is_quoted(seen, i, at):
+            seen.source[i], seen.unquoted_since[i] = kind, 0
+        elif not seen.unquoted_since[i]:
+            seen.unquoted_since[i] = at
+        if (offset := self._day_offsets[i]) != NEVER and (starts_at >= seen.next_day_at[i] or length_ns >= NS_PER_DAY):
+            seen.previous_close[i] = seen.last_price[i]
+            seen.next_day_at[i] = starts_at - (starts_at - offset) % NS_PER_DAY + NS_PER_DAY
+        if at > seen.last_at.item(i):
+            seen.earlier_price[i] = seen.last_price[i]
+        seen.last_price[i], seen.last_at[i], seen.next_at[i], seen.last_bar[i] = price, at, at + length_ns, values[:3]
+
+
+def is_covered(seen: Seen, i: int, opened_at: int, length_ns: int) -> bool:
+    """Return whether ticks or shorter bars have shown prices of instrument `i` since a bar opened.
+
+    Orders have met those prices, so they must not meet the bar as well.
+    """
+    last_at: int = seen.last_at.item(i)
+    if seen.source.item(i) != BAR:
+        return last_at >= opened_at
+    return last_at > opened_at and seen.next_at.item(i) - last_at < length_ns
+
+
+def is_quoted(seen: Seen, i: int, traded_at: int) -> bool:
+    """Return whether instrument `i` still has quotes at the time of a trade."""
+    since: int = seen.unquoted_since.item(i)
+    return seen.source.item(i) == QUOTE and (since == 0 or traded_at - since <= QUOTE_TIMEOUT_NS)
+
+
+class _Index:
+    """Which rows of a frame a read can skip. Of a series of bars, it usually needs only the last two."""
+
+    def __init__(self, frame: Frame, lo: int, seen: Seen, day_offsets: Sequence[int]) -> None:
+        """Index the rows from `lo` on. `seen` is what the rows before them have shown."""
+        series, at = _Series(frame, lo), frame.occurred_at[lo:]
+        may_be_covered = series.may_be_covered(seen)
+        is_essential = series.is_first | may_be_covered | series.borders_day(seen, day_offsets)
+        self._instrument, self._overwritten_by = frame.instrument, np.zeros(len(frame), np.int64)
+        self._overwritten_by[series.rows] = np.where(is_essential, NEVER, series.overwritten_by())
+        self.is_newest = np.zeros(len(frame), np.bool_)
+        """Whether a row is sure to have the newest price of all instruments so far."""
+        self.is_newest[lo:] = (at == np.maximum.accumulate(at)) & (at >= seen.last_at.max())
+        self.is_newest[series.rows[may_be_covered]] = False
+
+    def needed(self, lo: int, hi: int) -> list[int]:
+        """Return those of the rows [lo, hi) that together change as much as all of them."""
+        (offsets,) = (self._overwritten_by[lo:hi] >= hi).nonzero()
+        return [lo + each for each in offsets.tolist()]
+
+    def needed_of(self, i: int, lo: int, hi: int) -> list[int]:
+        """Return the same for the rows of instrument `i`."""
+        if hi - lo == 1:  # as after most fills
+            return [lo] if self._instrument.item(lo) == i else []
+        (offsets,) = ((self._overwritten_by[lo:hi] >= hi) & (self._instrument[lo:hi] == i)).nonzero()
+        return [lo + each for each in offsets.tolist()]
+
+
+class _Series:
+    """A frame's rows from `lo` on, sorted by instrument. The methods return one value per row, in that order."""
+
+    def __init__(self, frame: Frame, lo: int) -> None:
+        self.rows = rows = lo + np.argsort(frame.instrument[lo:], kind="stable")
+        self._frame, self._instrument = frame, frame.instrument[rows]
+        self._kind, self._at, self._length_ns = frame.kind[rows], frame.occurred_at[rows], frame.values[:, 5][rows]
+        self.is_first = np.diff(self._instrument, prepend=-1) != 0
+        self._base = self._instrument * len(frame)
+        """Added to `rows`, it makes them ascend across instruments."""
+
+    def may_be_covered(self, seen: Seen) -> np.ndarray:
+        """Mark all rows of the instruments that mix bars with ticks or with other bars, or begin with a covered bar."""
+        is_bar, is_mixed = self._kind == BAR, np.zeros(len(seen.source), np.bool_)
+        for first in np.flatnonzero(self.is_first & is_bar).tolist():
+            i, opened_at = self._instrument.item(first), self._frame.number.item(self.rows[first])
+            is_mixed[i] = is_covered(seen, i, opened_at, int(self._length_ns[first]))
+        is_mixed[self._instrument[self._changes(is_bar) | self._changes(self._length_ns)]] = True
+        return is_mixed[self._instrument]
+
+    def borders_day(self, seen: Seen, day_offsets: Sequence[int]) -> np.ndarray:
+        """Mark the rows that may be the first or the last of a trading day, where the previous close is needed."""
+        if min(day_offsets) == NEVER:
+            return np.zeros_like(self.is_first)
+        offset = np.array(day_offsets)[self._instrument]
+        starts_at = np.where(self._kind == BAR, self._frame.number[self.rows], self._at)
+        begins = self._changes((starts_at - offset) // NS_PER_DAY) | (self._length_ns >= NS_PER_DAY)
+        begins |= self._changes(starts_at >= seen.next_day_at[self._instrument])  # it may stem from another calendar
+        begins &= offset != NEVER
+        return begins | _following(begins)
+
+    def overwritten_by(self) -> Ints:
+        """Return the row by which all that a row changes has been set again, apart from the previous close."""
+        frame, rows, at = self._frame, self.rows, self._at
+        is_bar, is_trade, is_quote = (self._kind == kind for kind in (BAR, TRADE, QUOTE))
+        by = self._next(np.ones_like(is_bar))
+
+        def keep(marked: np.ndarray, until: np.ndarray) -> None:
+            if marked.any():
+                np.maximum(by, self._next(until), out=by, where=marked)
+
+        # `earlier_price` comes from the last two rows between which time advanced.
+        advances = (at > _preceding(at)) & ~self.is_first
+        next_advance = np.where(advances, self._next(advances), 0)
+        by = np.maximum(by, np.maximum(next_advance, _following(next_advance)))
+        # `source` and `unquoted_since` come from the last quote, and the first and the newest trade since.
+        keep(is_quote | (is_trade & (_preceding(is_quote) | (at > _following(at)))), until=is_quote)
+        # `bars_have` and `has_depth` need one row for each flag.
+        _, high, low, _, volume, _ = frame.values.T
+        flags = [is_bar & (volume > 0.0)[rows], is_bar & (high > low)[rows]]
+        if frame.depth is not None:
+            flags.append(frame.depth.astype(np.bool_)[rows])
+        for has_flag in flags:
+            keep(has_flag, until=has_flag)
+        return by
+
+    def _changes(self, values: np.ndarray) -> np.ndarray:
+        """Mark the rows whose value differs from that of their instrument's previous row."""
+        differs: np.ndarray = values != _preceding(values)
+        return differs & ~self.is_first
+
+    def _next(self, marked: np.ndarray) -> Ints:
+        """Return the next marked row of each row's instrument, or a row beyond the frame if there is none."""
+        later = np.append(np.where(marked, self._base + self.rows, NEVER)[1:], NEVER)
+        nearest: Ints = np.minimum.accumulate(later[::-1])[::-1]
+        return nearest - self._base
+
+
+def _preceding(values: np.ndarray) -> np.ndarray:
+    return np.concatenate((values[:1], values[:-1]))
+
+
+def _following(values: np.ndarray) -> np.ndarray:
+    return np.concatenate((values[1:], values[-1:]))

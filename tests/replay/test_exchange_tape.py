@@ -1,0 +1,96 @@
+"""The tape skips most rows, and still shows what a loop over all of them does."""
+
+from __future__ import annotations
+
+from random import Random
+from unittest.mock import patch
+
+import numpy as np
+import pytest
+
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.common.snapshot import NEVER
+from quorum.replay.exchange.state import RANGE, VOLUME, Seen, empty_state
+from quorum.replay.exchange.tape import Tape, is_covered, is_quoted
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+
+START = 20_000 * NS_PER_DAY
+MINUTES, DAYS, TRADES, QUOTES = [(BAR, NS_PER_MIN)], [(BAR, NS_PER_DAY)], [(TRADE, 0)], [(QUOTE, 0)]
+FEEDS = MINUTES, DAYS, TRADES, QUOTES, TRADES + QUOTES, 9 * TRADES + QUOTES, MINUTES + DAYS, MINUTES + TRADES + QUOTES
+
+
+def see(seen: Seen, frame: Frame, row: int, day_offsets: list[int]) -> None:
+    kind, i, number, at, _, values = (column[row].tolist() for column in frame.columns)
+    starts_at, length_ns = (number, int(values[5])) if kind == BAR else (at, 0)
+    if kind == BAR and is_covered(seen, i, starts_at, length_ns):
+        return
+    if kind != TRADE or not is_quoted(seen, i, at):
+        seen.source[i], seen.unquoted_since[i] = kind, 0
+    elif seen.unquoted_since[i] == 0:
+        seen.unquoted_since[i] = at
+    bits = VOLUME * (values[4] > 0) | RANGE * (values[1] > values[2])
+    seen.bars_have[i] = seen.bars_have[i] | bits if kind == BAR else 0
+    seen.has_depth[i] |= bool(frame.depth_of(row))
+    if day_offsets[i] != NEVER and (starts_at >= seen.next_day_at[i] or length_ns >= NS_PER_DAY):
+        seen.previous_close[i] = seen.last_price[i]
+        seen.next_day_at[i] = starts_at - (starts_at - day_offsets[i]) % NS_PER_DAY + NS_PER_DAY
+    if at > seen.last_at[i]:
+        seen.earlier_price[i] = seen.last_price[i]
+    seen.last_price[i] = {BAR: values[3], TRADE: values[0], QUOTE: (values[0] + values[1]) / 2}[kind]
+    seen.last_at[i], seen.next_at[i], seen.last_bar[i] = at, at + length_ns, values[:3]
+
+
+def random_frame(random: Random, names: tuple[str, ...], now: int) -> Frame:
+    """Return rows with equal times, late ones, gaps, and now and then a volume, a range or depth."""
+    feeds, late = random.choices(FEEDS, k=len(names)), random.choice((0.0, 0.3))
+    ints, values, depth = [], [], []
+    for _ in range(random.choice((1, 20, 150, 300))):
+        now += random.choices((0, 10, 60, 30_000), (20, 20, 4, 1))[0] * NS_PER_S
+        i, at = random.randrange(len(names)), now - (random.random() < late) * random.choice((10, 90)) * NS_PER_S
+        (kind, length_ns), price = random.choice(feeds[i]), random.uniform(1, 100)
+        has_range, has_volume, has_depth = (random.random() < 0.04 for _ in range(3))
+        ints.append((kind, i, at - length_ns, at, now))
+        values.append((price, price + has_range, price, price + has_range / 4, has_volume, length_ns))
+        depth.append(bytes(8) if kind == QUOTE and has_depth else b"")
+    kinds, instrument, number, occurred_at, observed_at = np.array(ints).T
+    depths = np.array(depth, object) if any(depth) else None
+    return Frame(names, kinds, instrument, number, occurred_at, observed_at, np.array(values), depth=depths)
+
+
+@pytest.mark.parametrize("seed", range(150))
+def test_a_read_shows_the_same_as_a_loop_over_every_row(seed: int) -> None:
+    random = Random(seed)
+    names, now = tuple("abcd"[: random.randint(1, 4)]), START
+    offsets = random.choices((NEVER, -300 * NS_PER_MIN), k=len(names))
+    seen, expected = empty_state(names).seen, empty_state(names).seen
+    seen.next_day_at[:] = expected.next_day_at[:] = START + 5 * NS_PER_MIN
+    tape = Tape(seen, offsets)
+    for _ in range(5):
+        frame = random_frame(random, names, now)
+        hi, now = random.choice((0, len(frame) // 9)), frame.observed_at.item(-1)
+        while hi < len(frame):
+            lo, hi = hi, min(len(frame), hi + random.choice((0, 1, 2, 5, 12, 30, 90)))
+            tape.add(frame, lo, hi)
+            for row in range(lo, hi):
+                see(expected, frame, row, offsets)
+            if random.random() < 0.5:
+                i = random.randrange(len(names))
+                assert [each[i].tolist() for each in tape.read_one(i)] == [each[i].tolist() for each in expected]
+                seen.last_price[i] = expected.last_price[i] = expected.last_price[i] / 2  # as a split does
+            if random.random() < 0.5:
+                assert tape.priced_at() == expected.last_at.max()
+            if random.random() < 0.3:
+                assert [each.tolist() for each in tape.read()] == [each.tolist() for each in expected]
+
+
+@pytest.mark.parametrize("count", [1, 10, 500])
+@pytest.mark.parametrize("feed", [MINUTES, TRADES, QUOTES + 3 * TRADES])
+def test_an_order_reads_a_few_rows_however_many_have_passed(feed: list[tuple[int, int]], count: int) -> None:
+    names, (step, instrument) = tuple(map(str, range(count))), np.divmod(np.arange(20_000), count)
+    (kind, length_ns), at = np.array(feed)[step % len(feed)].T, START + step * NS_PER_MIN
+    values = np.column_stack((np.ones((len(at), 5)), length_ns))
+    tape = Tape(empty_state(names).seen, [NEVER] * count)
+    tape.add(Frame(names, kind, instrument, at - length_ns, at, at, values), 0, len(at))
+    with patch.object(tape, "_see", wraps=tape._see) as spy:
+        assert tape.priced_at() == tape.read_one(0).last_at[0] == at[-1]
+    assert spy.call_count <= 5

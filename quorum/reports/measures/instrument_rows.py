@@ -1,0 +1,40 @@
+"""Groups rows by instrument, so that numpy can follow all instruments from one frame to the next at once."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from quorum.agents.common.frame import Ints
+
+
+class ByInstrument:
+    """A stable order by instrument. Methods take columns in that order, and `carried` with one value per instrument."""
+
+    def __init__(self, instrument: Ints) -> None:
+        self.order = instrument.astype(np.int16).argsort(kind="stable")  # 16 bits are sorted in linear time
+        self.instrument = instrument[self.order]
+        self.firsts = run_starts(self.instrument)
+        self.lasts = np.append(self.firsts, len(instrument))[1:] - 1
+        self.present = self.instrument[self.firsts]
+
+    def shift(self, column: np.ndarray, carried: np.ndarray) -> np.ndarray:
+        """Return the value of each row's predecessor. The first comes from `carried`, and the last is left there."""
+        previous = np.roll(column, 1)
+        previous[self.firsts], carried[self.present] = carried[self.present], column[self.lasts]
+        return previous
+
+    def running_max(self, column: Ints, carried: Ints) -> Ints:
+        """Return the highest value of each row's instrument so far."""
+        highest = np.maximum(column, carried[self.instrument])
+        falls = (highest[1:] < highest[:-1]) & (self.instrument[1:] == self.instrument[:-1])
+        for k in set(self.instrument[1:][falls].tolist()):
+            own = slice(*self.instrument.searchsorted([k, k + 1]))
+            highest[own] = np.maximum.accumulate(highest[own])
+        return highest
+
+
+def run_starts(*columns: Ints) -> Ints:
+    """Return the first row, and each that differs from the one before it in any column."""
+    is_start = np.ones(len(columns[0]), np.bool_)
+    is_start[1:] = np.any([column[1:] != column[:-1] for column in columns], axis=0)
+    return np.flatnonzero(is_start)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import reduce
+from functools import cached_property, reduce
 from operator import or_
 from typing import Any
 
@@ -64,10 +64,17 @@ class Catalogue:
 
     def __init__(self, types: tuple[type[Event], ...], upcasters: Mapping[tuple[str, int], Upcaster]) -> None:
         self._types = {kind.__name__: kind for kind in types}
-        self._versions = {kind: version_of(kind) for kind in types}
         self._upcasters = upcasters
-        union: Any = reduce(or_, types)
-        self._decoder: msgspec.json.Decoder[Event] = msgspec.json.Decoder(union)
+
+    @cached_property
+    def _versions(self) -> dict[type[Event], int]:
+        return {kind: version_of(kind) for kind in self._types.values()}
+
+    @cached_property
+    def _decoder(self) -> msgspec.json.Decoder[Event]:
+        """Built at first use: it resolves the type hints of every event, and most replays decode none."""
+        union: Any = reduce(or_, self._types.values())
+        return msgspec.json.Decoder(union)
 
     def decode(self, payload: bytes) -> Event:
         """Decode and validate one event.

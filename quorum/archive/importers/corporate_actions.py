@@ -10,15 +10,14 @@ import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
-from functools import cache
 from math import log
 from typing import NamedTuple, cast, get_args
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-from msgspec.structs import replace
 
+from quorum.archive.action_rules import action_id, is_clear, shows_split
 from quorum.archive.column_checks import Floats, Mask
 from quorum.archive.importers.batch import Batch
 from quorum.archive.importers.clues import known_kind, shared_calendar
@@ -31,7 +30,7 @@ from quorum.archive.instruments.names import METALS
 from quorum.archive.instruments.trading_hours import bars_between
 from quorum.archive.layout import SCHEMAS, by_value
 from quorum.connectors.external_data import printable, utc
-from quorum.schemas.base import NS_PER_DAY, market_id
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.checks import EARLIEST_NS, check
 from quorum.schemas.currencies import pair_of
 from quorum.schemas.errors import ArchiveError, RefusedError
@@ -41,8 +40,6 @@ ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
 """Columns of bars that show corporate actions."""
 LEAST_SPLIT = 1.24
 """Smallest ratio by which an adjusted close tells a split. Less is taken as a dividend, which is worth the same."""
-CLEAR_SPLIT = 1.15
-"""Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
 NEAR_SPLIT_BARS = 30
 FLOAT_NOISE = 2e-5
 """Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
@@ -62,39 +59,6 @@ class Told(NamedTuple):
     action: str
     value: float = 0.0
     symbol: str = ""
-
-
-def action_id(key: str, action: str, at: int, source: str) -> str:
-    """Return the id of an action. It ends with its source, so that a replay can tell who told it."""
-    return f"{market_id(key, action, at // NS_PER_DAY)}/{source[:12]}"
-
-
-def order_of(event: ActionTaken) -> tuple[int, str, int]:
-    """Return the key that sorts actions in the order in which they take effect."""
-    return event.observed_at, event.key, get_args(ActionKind).index(event.action)
-
-
-def at_local_midnight(event: ActionTaken, zone: str) -> ActionTaken:
-    """Move an action that has only a date to the start of that day at its exchange."""
-    if event.observed_at % NS_PER_DAY:
-        return event
-    at = _in_utc(event.observed_at, zone)
-    return replace(event, occurred_at=at, observed_at=at)
-
-
-@cache
-def _in_utc(local: int, zone: str) -> int:
-    return int(times(pa.chunked_array([[local]], pa.timestamp("ns")), zone)[0].as_py())
-
-
-def shows_split(fall: float, ratio: float) -> bool:
-    """Return whether a price that was divided by `fall` is better explained with a split than without."""
-    return fall > 0 and abs(log(fall / ratio)) < abs(log(fall))
-
-
-def is_clear(ratio: float) -> bool:
-    """Return whether a split is too large for an ordinary move of the price to hide or to mimic."""
-    return abs(log(ratio)) > log(CLEAR_SPLIT)
 
 
 def simplest(ratio: float, error: float = 2e-4) -> float:

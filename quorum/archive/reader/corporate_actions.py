@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR
-from quorum.archive.importers.corporate_actions import action_id, at_local_midnight, is_clear, order_of, shows_split
+from quorum.archive.action_rules import action_id, at_local_midnight, is_clear, order_of, shows_split
 from quorum.archive.importers.report import Report
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.event_reader import read_events

@@ -1,0 +1,50 @@
+"""The id, time and order of a corporate action, and whether prices show a split."""
+
+from __future__ import annotations
+
+from functools import cache
+from math import log
+from typing import get_args
+
+import pyarrow as pa
+from msgspec.structs import replace
+
+from quorum.archive.importers.column_types import times
+from quorum.schemas.base import NS_PER_DAY, market_id
+from quorum.schemas.events.actions import ActionKind, ActionTaken
+
+CLEAR_SPLIT = 1.15
+"""Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
+
+
+def action_id(key: str, action: str, at: int, source: str) -> str:
+    """Return the id of an action. It ends with its source, so that a replay can tell who told it."""
+    return f"{market_id(key, action, at // NS_PER_DAY)}/{source[:12]}"
+
+
+def order_of(event: ActionTaken) -> tuple[int, str, int]:
+    """Return the key that sorts actions in the order in which they take effect."""
+    return event.observed_at, event.key, get_args(ActionKind).index(event.action)
+
+
+def at_local_midnight(event: ActionTaken, zone: str) -> ActionTaken:
+    """Move an action that has only a date to the start of that day at its exchange."""
+    if event.observed_at % NS_PER_DAY:
+        return event
+    at = _in_utc(event.observed_at, zone)
+    return replace(event, occurred_at=at, observed_at=at)
+
+
+@cache
+def _in_utc(local: int, zone: str) -> int:
+    return int(times(pa.chunked_array([[local]], pa.timestamp("ns")), zone)[0].as_py())
+
+
+def shows_split(fall: float, ratio: float) -> bool:
+    """Return whether a price that was divided by `fall` is better explained with a split than without."""
+    return fall > 0 and abs(log(fall / ratio)) < abs(log(fall))
+
+
+def is_clear(ratio: float) -> bool:
+    """Return whether a split is too large for an ordinary move of the price to hide or to mimic."""
+    return abs(log(ratio)) > log(CLEAR_SPLIT)

@@ -464,12 +464,13 @@ class Trading:
         """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
         if order.trigger_price is None and not order.counts_from_fill:
             return None
-        price, seq, at = self._entered.get(order.protects, (None, 0, fill.occurred_at))
         for split in self._splits(order.seq, fill):
             order, _ = restated(order, ZERO, split)
+        if not order.counts_from_fill:
+            return order.trigger_price
+        price, seq, at = self._entered.get(order.protects, (None, 0, fill.occurred_at))
         start = None if price is None else self._carried(price, seq, fill)
-        tick = self._instruments[order.instrument].at(at).tick_size
-        return level_of(order, start, tick) if order.counts_from_fill else order.trigger_price
+        return level_of(order, start, self._instruments[order.instrument].at(at).tick_size)
 
     def _carried(self, price: Decimal, since: int, fill: OrderFilled) -> Decimal:
         """Return a price from the journal entry `since`, per share of a later fill."""

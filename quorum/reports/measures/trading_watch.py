@@ -230,7 +230,7 @@ class TradingWatch:
             if not self._projection.positions and self._last_fill:
                 self._longest_pause = max(self._longest_pause, at - self._last_fill)
             self._last_fill, self._filling[event.instrument] = at, event.order
-        self._projection.apply(event)
+        self._projection.on_position_changed(event)
 
     def on_action_applied(self, event: ActionApplied) -> None:
         self.actions.setdefault(event.key, []).append(event)

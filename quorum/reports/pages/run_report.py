@@ -12,6 +12,7 @@ from base64 import b64encode
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from functools import partial
 from hashlib import sha256
 from itertools import chain
 from pathlib import Path
@@ -55,6 +56,8 @@ ORDERS_EXPLAINED = 4
 """Maximum number of entries, and of exits, that a report explains of one round trip."""
 MAX_POINTS = 10_000
 """Maximum number of points per curve: the hours of a year."""
+BLOCK_CHARS = 65_536
+"""How much of a file is copied into a page at once."""
 FEW_DAYS = 30
 """Number of daily returns below which annual ratios say little."""
 CONFIDENT = 1.96
@@ -111,7 +114,8 @@ def _json(data: dict[str, Any]) -> Iterator[bytes]:
         yield b"," * (n > 0) + script_json(name) + b":"
         if isinstance(value, Path):
             with value.open(encoding="utf-8") as file:
-                yield from chain([b'"'], (script_json(line)[1:-1] for line in file), [b'"'])
+                blocks = iter(partial(file.read, BLOCK_CHARS), "")
+                yield from chain([b'"'], (script_json(block)[1:-1] for block in blocks), [b'"'])
         else:
             yield script_json(value)
     yield b"}"

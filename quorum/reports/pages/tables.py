@@ -34,23 +34,25 @@ def numbered_trades(trips: Iterable[RoundTrip]) -> Iterator[Listed]:
 BATCH_ROWS = 256
 """Number of rows that are formatted at once, column by column."""
 _SPREADSHEET = Context(prec=15, rounding=CONTEXT.rounding)
+_text_of = CONTEXT.to_sci_string
+"""`str` of a decimal, without looking up the thread's context."""
 T = TypeVar("T")
 Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
 """The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
 TIME, TEXT, AMOUNT, COUNT = pa.timestamp("ns", tz="UTC"), pa.string(), pa.float64(), pa.int64()
 ROUND_TRIPS: Columns[Listed] = {
-    "number": (COUNT, lambda x: x.number),
-    "instrument": (TEXT, lambda x: x.trip.instrument),
-    "side": (TEXT, lambda x: x.trip.side),
-    "opened_at": (TIME, lambda x: x.trip.opened_at),
-    "closed_at": (TIME, lambda x: x.trip.closed_at),
+    "number": (COUNT, attrgetter("number")),
+    "instrument": (TEXT, attrgetter("trip.instrument")),
+    "side": (TEXT, attrgetter("trip.side")),
+    "opened_at": (TIME, attrgetter("trip.opened_at")),
+    "closed_at": (TIME, attrgetter("trip.closed_at")),
     "holding_s": (AMOUNT, lambda x: x.trip.closed_at and Decimal(x.trip.closed_at - x.trip.opened_at) / NS_PER_S),
-    "quantity": (AMOUNT, lambda x: x.trip.quantity),
+    "quantity": (AMOUNT, attrgetter("trip.quantity")),
     "entry_price": (AMOUNT, lambda x: _rounded(x.trip.entry_price)),
     "exit_price": (AMOUNT, lambda x: _rounded(x.trip.exit_price)),
-    "gross_pnl": (AMOUNT, lambda x: x.trip.gross),
+    "gross_pnl": (AMOUNT, attrgetter("trip.gross")),
     "fees": (AMOUNT, lambda x: _rounded(x.trip.fees)),
-    "funding": (AMOUNT, lambda x: x.trip.funding),
+    "funding": (AMOUNT, attrgetter("trip.funding")),
     "net_pnl": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.net)),
     "return_pct": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.return_pct)),
     "entry_reason": (TEXT, lambda x: inert(x.trip.why_entered)),
@@ -60,17 +62,17 @@ ROUND_TRIPS: Columns[Listed] = {
 }
 """An open round trip has no net result, so it is no win or loss."""
 FILLS: Columns[Fill] = {
-    "timestamp": (TIME, lambda x: x.booked.occurred_at),
-    "instrument": (TEXT, lambda x: x.booked.instrument),
+    "timestamp": (TIME, attrgetter("booked.occurred_at")),
+    "instrument": (TEXT, attrgetter("booked.instrument")),
     "action": (TEXT, lambda x: "BUY" if x.booked.bought > 0 else "SELL"),
     "quantity": (AMOUNT, lambda x: x.booked.bought.copy_abs()),
-    "price": (AMOUNT, lambda x: x.booked.price),
-    "fee": (AMOUNT, lambda x: x.booked.fee),
-    "pnl": (AMOUNT, lambda x: x.booked.pnl),
-    "equity": (AMOUNT, lambda x: x.equity),
-    "reasoning": (TEXT, lambda x: x.booked.reasoning),
-    "verdict_ids": (TEXT, lambda x: x.booked.verdict_ids),
-    "order_id": (TEXT, lambda x: x.booked.order),
+    "price": (AMOUNT, attrgetter("booked.price")),
+    "fee": (AMOUNT, attrgetter("booked.fee")),
+    "pnl": (AMOUNT, attrgetter("booked.pnl")),
+    "equity": (AMOUNT, attrgetter("equity")),
+    "reasoning": (TEXT, attrgetter("booked.reasoning")),
+    "verdict_ids": (TEXT, attrgetter("booked.verdict_ids")),
+    "order_id": (TEXT, attrgetter("booked.order")),
 }
 """`pnl` is the realized result before the fee."""
 
@@ -111,7 +113,7 @@ def _cells(kind: pa.DataType, values: list[Any]) -> list[str]:
     if kind is TIME:
         times = np.datetime_as_string(np.array([x or 0 for x in values], np.int64).view("M8[ns]")).tolist()
         return [f"{text.removesuffix('000000')}Z" if at else "" for at, text in zip(values, times, strict=True)]
-    cells = ["" if x is None else str(plain(x) if type(x) is Decimal else x) for x in values]
+    cells = [_text_of(plain(x)) if type(x) is Decimal else "" if x is None else str(x) for x in values]
     if not _needs_quotes("".join(cells)):
         return cells
     return ['"' + cell.replace('"', '""') + '"' if _needs_quotes(cell) else cell for cell in cells]

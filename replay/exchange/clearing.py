@@ -182,10 +182,13 @@ class Clearing:
         if fill.side == "sell":
             notional = notional.copy_negate()
         own.share_out(protects or fill.order, change, fill.price)
-        before = self.rates.financed(k, own)
-        change_position(own, change, notional)
-        financed = subtract(self.rates.financed(k, own), before)
-        self.pay(self.rates.currency(k), add(notional, fill.fee), financed, fill.rate)
+        if currency := self.rates.foreign.get(k):
+            before = self.rates.financed(k, own)
+            change_position(own, change, notional)
+            self.pay(currency, add(notional, fill.fee), subtract(self.rates.financed(k, own), before), fill.rate)
+        else:
+            change_position(own, change, notional)
+            self.pay(self.rates.home, add(notional, fill.fee))
         own.known_at = fill.observed_at
         if self.book.instruments[k].kind != "spot":
             own.fills = _with_fill(own.fills, fill.occurred_at, change)

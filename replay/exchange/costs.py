@@ -6,6 +6,7 @@ All results are exact decimals. If the book states a tick size, prices are round
 from __future__ import annotations
 
 from decimal import Decimal
+from functools import lru_cache
 from math import sqrt
 
 import msgspec
@@ -43,6 +44,7 @@ MINUTE_OVERRUN_PCT = 15.0
 """Overrun of a stop on bars of a minute. Markets range from 1 to 41; see `python -m benchmarks.fills --stops`."""
 
 
+@lru_cache
 def usual_overrun_pct(bar_ns: float) -> float:
     """Return how far a stop fills beyond its trigger on average, in percent of the way to the bar's worst price.
 
@@ -110,7 +112,7 @@ class Costs:
         if tick and hit.liquidity == "maker" and limit and hit.price == float(limit):
             price = limit
         else:
-            price = self._slipped(order, self.reached(hit), at)
+            price = self._slipped(order, self.reached(hit), tick)
         check_fill(order, row, float(price), self._slippage_bps, float(price_step(price, tick)))
         return price
 
@@ -122,14 +124,15 @@ class Costs:
         """
         worst = bar.values[1 if order.request.side == "buy" else 2] if hit.worst is None else hit.worst
         if hit.phase != "open" and order.request.order_type == "stop":
-            return float(abs(self._slipped(order, exact(worst), at) - self._slipped(order, self.reached(hit), at)))
+            tick = self.instrument.at(at).tick_size
+            return float(abs(self._slipped(order, exact(worst), tick) - self._slipped(order, self.reached(hit), tick)))
         if hit.phase != "open" or order.active_at <= bar.starts_at or hit.liquidity == "maker":
             return 0.0
         move = abs(worst - hit.price) * sqrt((order.active_at - bar.starts_at) / (bar.occurred_at - bar.starts_at))
         return move if order.triggered else min(move, abs(order.level - hit.price))
 
-    def _slipped(self, order: Working, price: Decimal, at: int) -> Decimal:
-        request, tick = order.request, self.instrument.at(at).tick_size
+    def _slipped(self, order: Working, price: Decimal, tick: Decimal | None) -> Decimal:
+        request = order.request
         if price <= ZERO:
             return self._below_zero(order, price, price_step(price, tick))
         if request.order_type != "limit":

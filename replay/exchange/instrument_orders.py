@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from decimal import Decimal
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -104,8 +105,8 @@ class Listing:
             return f"not shortable: sells {order.quantity}, holds {max(held.quantity, ZERO)}"
         return ""
 
-    def accept(self, request: OrderRequested, active_at: int) -> None:
-        """Add an order that arrives at `active_at`."""
+    def accept(self, request: OrderRequested, active_at: int) -> Working:
+        """Add an order that arrives at `active_at`, and return it."""
         held, state = self.held, self._clearing.state
         reducing = request.reduce_only or (request.side == "sell" and not self._instrument.shortable)
         is_dormant = request.protects != "" and request.protects not in held.lots
@@ -121,6 +122,7 @@ class Listing:
         self._set_level(order, active_at)
         if request.expires_at:
             self.await_row(order)
+        return order
 
     def _set_level(self, order: Working, at: int) -> None:
         """Set the price that an order waits for, unless that depends on an entry that holds nothing."""
@@ -132,8 +134,7 @@ class Listing:
 
     def await_row(self, order: Working) -> None:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
-        seen = self._clearing.tape.read_one(self.index)
-        order.awaits_row = awaits_row(order, seen, self.index, self.calendar, self.held.orders.values())
+        order.awaits_row = awaits_row(order, self._clearing.tape, self.index, self.calendar, self.held.orders.values())
 
     def follow(self, action: ActionApplied) -> list[Event]:
         """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
@@ -172,15 +173,12 @@ class Listing:
         opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
         met, arriving, ended = self._meeting(moment, opening, events)
         waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
-        if moment.kind == BAR and (waiting or arriving or self._is_contract):
+        if moment.kind == BAR and (waiting or self._is_contract):
             waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
             for leg in self._worse_way(waiting, moment):
                 self._follow(waiting, moment, leg, events)
-            closing = Leg("close", moment.values[3], moment.values[3])
-            arriving = [each for each in arriving if each.request.id in self.held.orders]
-            self._follow(arriving, moment, closing, events)
-            if self._is_contract:
-                events += self._liquidate(waiting, moment, closing, is_last=True)
+        if moment.kind == BAR and (arriving or self._is_contract):
+            arriving = self._close(waiting, arriving, moment, events)
         for order in met if moment.sides else waiting + arriving:
             if moment.sides and order.request.order_type == "limit" and not order.is_dormant:
                 queue(order, moment, self._traded.get(order.request.side, ZERO))
@@ -252,8 +250,11 @@ class Listing:
     def _open(self, orders: list[Working], moment: Moment, opening: Leg, events: list[Event]) -> list[Working]:
         """Trade at a row's first price, and return the orders left. Those that came just after it take their turn."""
         waiting: list[Working] = []
+        late: list[Working] = []
         at = moment.starts_at
-        for order in sorted(orders, key=lambda each: max(each.active_at, moment.starts_at)) if orders[1:] else orders:
+        for order in orders:
+            (late if order.active_at > at else waiting).append(order)
+        for order in sorted(late, key=attrgetter("active_at")) if late else ():
             if order.active_at > at:
                 self._follow(waiting, moment, opening, events)
                 at = order.active_at
@@ -261,6 +262,17 @@ class Listing:
                 waiting.append(order)
         self._follow(waiting, moment, opening, events)
         return waiting
+
+    def _close(
+        self, waiting: list[Working], arriving: list[Working], bar: Moment, events: list[Event]
+    ) -> list[Working]:
+        """Trade the orders that have arrived inside a bar at its close, and return those left."""
+        closing = Leg("close", bar.values[3], bar.values[3])
+        arriving = [each for each in arriving if each.request.id in self.held.orders]
+        self._follow(arriving, bar, closing, events)
+        if self._is_contract:
+            events += self._liquidate(waiting, bar, closing, is_last=True)
+        return arriving
 
     def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Leg]:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
@@ -382,19 +394,24 @@ class Listing:
         if self._is_opposed(request):
             events.append(self.end(order, at, observed_at, OPPOSED))
             return
-        if not (is_limit or order.triggered):
+        if triggers := not (is_limit or order.triggered):
             order.triggered = True
             if moment.kind != BAR:  # a tick that is older than the trigger shows prices that are gone
                 order.active_at = at
+        if is_limit or not moment.is_coarse:  # a trade can trigger an order, but if there are quotes, only they fill it
+            self._execute(order, hit, moment, (at, observed_at), events)
+        if triggers and order.open:
             self.await_row(order)
-        if moment.is_coarse and not is_limit:
-            return  # a trade can trigger an order, but if there are quotes, only a quote fills it
+
+    def _execute(self, order: Working, hit: Hit, moment: Moment, times: tuple[int, int], events: list[Event]) -> None:
+        """Fill an order from a row's volume or, on depth, from a quote's levels or what a trade leaves of the queue."""
+        side = order.request.side
         if not moment.sides:
-            self._trade(order, hit, moment, (at, observed_at), None, events)
+            self._trade(order, hit, moment, times, None, events)
         elif moment.kind == QUOTE:
-            self._walk(order, hit, moment, (at, observed_at), events)
-        elif (size := subtract(reaching(order, moment), traded := self._traded.get(request.side, ZERO))) > ZERO:
-            self._traded[request.side] = add(traded, self._trade(order, hit, moment, (at, observed_at), size, events))
+            self._walk(order, hit, moment, times, events)
+        elif (size := subtract(reaching(order, moment), traded := self._traded.get(side, ZERO))) > ZERO:
+            self._traded[side] = add(traded, self._trade(order, hit, moment, times, size, events))
 
     def _walk(self, order: Working, hit: Hit, quote: Moment, times: tuple[int, int], events: list[Event]) -> None:
         """Fill an order level by level, at the hit's price or worse. Less than a lot is added to the next level."""

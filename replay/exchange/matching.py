@@ -16,7 +16,8 @@ from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.common.triggers import waits_above
 from quorum.replay.exchange.bar_path import Leg, Phase, next_bar
-from quorum.replay.exchange.state import Moment, Seen, Working
+from quorum.replay.exchange.state import Moment, Working
+from quorum.replay.exchange.tape import Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderType
 
@@ -66,7 +67,7 @@ def is_offer(order: Working) -> bool:
     return order.request.order_type == "limit" or (order.request.is_stop_entry and not order.triggered)
 
 
-def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None, working: Iterable[Working]) -> bool:
+def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None, working: Iterable[Working]) -> bool:
     """Return whether a bar that is not known yet may have filled an order before the order's end.
 
     A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives
@@ -80,6 +81,11 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
     A stop or target that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a
     low beyond both would otherwise trigger neither.
     """
+    is_guard = not (order.triggered or is_offer(order))
+    successors = [new for new in working if new.request.replaces == order.request.id] if is_guard else []
+    if is_guard and (order.is_dormant or not successors):
+        return False
+    seen = tape.read_one(index)
     last_at, next_at = next_bar(seen, index, calendar)
     if seen.source.item(index) != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
         return False
@@ -89,10 +95,8 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
         may_fill = has_break or (is_canceled and order.may_take and not order.request.post_only)
         ends_with_bar = outlasts_bar and (is_canceled or not order.ends_at % NS_PER_S)
         return ends_with_bar or (may_fill and meets_open(order, last_at, next_at))
-    if not order.triggered:
-        return not order.is_dormant and any(
-            new.request.replaces == order.request.id and not meets_open(new, last_at, next_at) for new in working
-        )
+    if is_guard:
+        return not all(meets_open(new, last_at, next_at) for new in successors)
     return outlasts_bar or meets_open(order, last_at, next_at)
 
 
@@ -109,8 +113,10 @@ def first_hit(
     """
     first, least = None, (inf, False, 0)
     for order in orders:
+        if order.is_dormant:
+            continue
         own = Leg(leg.phase, entered[entry], leg.end) if (entry := order.request.protects) in entered else leg
-        if not order.is_dormant and (hit := match(order, moment, own)):
+        if hit := match(order, moment, own):
             rank = (
                 0
                 if order.triggered
@@ -140,16 +146,12 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
         return Hit(start, phase)
     level, order_type = order.level, order.request.order_type
     first, last = (start - level, end - level) if buys else (level - start, level - end)  # how much worse than level
+    is_short_of_level = (first < 0.0 and last < 0.0) if order_type == "stop" else (first > 0.0 and last > 0.0)
+    if is_short_of_level:
+        return None
     if order_type == "stop":
         worst = end if last > first else None  # also if another order has just traded at this trigger
-        price = start if first >= 0.0 else level
-        return (
-            Hit(price, phase, "taker", worst, moment.occurred_at - moment.starts_at)
-            if max(first, last) >= 0.0
-            else None
-        )
-    if first > 0.0 and last > 0.0:
-        return None
+        return Hit(start if first >= 0.0 else level, phase, "taker", worst, moment.occurred_at - moment.starts_at)
     gap_price = start if first <= 0.0 and moment.may_gap else level
     if order_type == "take_profit":
         is_passed = first <= 0.0 and order.may_take and order.request.exit_kind  # it was moved behind the market

@@ -191,8 +191,10 @@ class SimulatedExchange:
         reason = None if is_late else self._refusal(order, listing)
         if reason != "" or listing is None:
             return [ending(OrderRejected, order, 0, self._book.name, (active_at, active_at + self._latency_ns), reason)]
-        listing.accept(order, active_at)
-        self._refresh(listing)
+        if listing.accept(order, active_at).is_dormant and not order.expires_at:  # it waits for no price and no time
+            self._with_orders.add(listing.index)
+        else:
+            self._refresh(listing)
         accepted = OrderAccepted(
             id=derived_id(order.id, "exchange", 0),
             key=order.instrument,
@@ -225,8 +227,12 @@ class SimulatedExchange:
     def _end_by(self, listing: Listing, order: Working, sent_at: int, reason: str) -> None:
         if (arrives_at := sent_at + self._latency_ns) < order.ends_at:
             order.ends_at, order.cancel_reason = arrives_at, reason
+            awaited_row = order.awaits_row
             listing.await_row(order)
-            self._refresh(listing)
+            if awaited_row or order.awaits_row:
+                self._refresh(listing)
+            elif arrives_at < listing.due:
+                self._schedule(listing, arrives_at)
 
     # Market data
 
@@ -331,8 +337,8 @@ class SimulatedExchange:
             events += self._judge(now)
         if self._clearing.watched:
             self._review()
-        for index in [k for k, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]:
-            events += self._settle(self._listings[index], now)
+            for index in [k for k, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]:
+                events += self._settle(self._listings[index], now)
         for listing in due.values():
             self._refresh(listing)
         return events

@@ -19,6 +19,8 @@ QUOTE_TIMEOUT_NS = NS_PER_MIN
 """Once trades have gone on for longer than this without a quote, orders fill at trades."""
 MIN_INDEXED_ROWS = 100
 """Reading every row of a shorter frame costs less than building its `_Index`."""
+MAX_LOOPED_ROWS = 64
+"""Up to this many rows, a loop costs less than numpy takes to start."""
 
 
 class Tape:
@@ -139,8 +141,9 @@ class _Index:
 
     def needed_of(self, i: int, lo: int, hi: int) -> list[int]:
         """Return the same for the rows of instrument `i`."""
-        if hi - lo == 1:  # as after most fills
-            return [lo] if self._instrument.item(lo) == i else []
+        if hi - lo <= MAX_LOOPED_ROWS:
+            rows = enumerate(self._overwritten_by[lo:hi].tolist(), lo)
+            return [row for row, by in rows if by >= hi and self._instrument.item(row) == i]
         (offsets,) = ((self._overwritten_by[lo:hi] >= hi) & (self._instrument[lo:hi] == i)).nonzero()
         return [lo + each for each in offsets.tolist()]
 

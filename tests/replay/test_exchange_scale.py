@@ -46,8 +46,9 @@ def lines_run_by_a_trade(count: int) -> int:
     return len(lines)
 
 
-def test_a_trade_runs_the_same_lines_among_3_and_300_instruments() -> None:
-    assert lines_run_by_a_trade(3) == lines_run_by_a_trade(300) > 0
+def test_a_trade_runs_the_same_lines_among_150_and_600_instruments() -> None:
+    """Both frames are long enough for the tape to index them."""
+    assert lines_run_by_a_trade(150) == lines_run_by_a_trade(600) > 0
 
 
 def test_orders_of_several_instruments_expire_by_time_then_by_arrival() -> None:

@@ -177,7 +177,8 @@ class _Series:
         begins = self._changes((starts_at - offset) // NS_PER_DAY) | (self._length_ns >= NS_PER_DAY)
         begins |= self._changes(starts_at >= seen.next_day_at[self._instrument])  # it may stem from another calendar
         begins &= offset != NEVER
-        return begins | _following(begins)
+        borders: np.ndarray = begins | _following(begins)
+        return borders
 
     def overwritten_by(self) -> Ints:
         """Return the row by which all that a row changes has been set again, apart from the previous close."""
@@ -192,7 +193,7 @@ class _Series:
         # `earlier_price` comes from the last two rows between which time advanced.
         advances = (at > _preceding(at)) & ~self.is_first
         next_advance = np.where(advances, self._next(advances), 0)
-        by = np.maximum(by, np.maximum(next_advance, _following(next_advance)))
+        np.maximum(by, np.maximum(next_advance, _following(next_advance)), out=by)
         # `source` and `unquoted_since` come from the last quote, and the first and the newest trade since.
         keep(is_quote | (is_trade & (_preceding(is_quote) | (at > _following(at)))), until=is_quote)
         # `bars_have` and `has_depth` need one row for each flag.
@@ -206,14 +207,14 @@ class _Series:
 
     def _changes(self, values: np.ndarray) -> np.ndarray:
         """Mark the rows whose value differs from that of their instrument's previous row."""
-        differs: np.ndarray = values != _preceding(values)
-        return differs & ~self.is_first
+        differs: np.ndarray = (values != _preceding(values)) & ~self.is_first
+        return differs
 
     def _next(self, marked: np.ndarray) -> Ints:
         """Return the next marked row of each row's instrument, or a row beyond the frame if there is none."""
         later = np.append(np.where(marked, self._base + self.rows, NEVER)[1:], NEVER)
-        nearest: Ints = np.minimum.accumulate(later[::-1])[::-1]
-        return nearest - self._base
+        nearest: Ints = np.minimum.accumulate(later[::-1])[::-1] - self._base
+        return nearest
 
 
 def _preceding(values: np.ndarray) -> np.ndarray:

@@ -382,7 +382,11 @@ def _outside(calendar: Calendar, times: bytes) -> list[int]:
 
 def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str]]:
     """Yield prices that the calendar rules out, and closes at which a day trader was not flat."""
-    if outside := _outside(calendar, market.at.tobytes()):
+    outside = _outside(calendar, market.at.tobytes())
+    if outside and market.bar_ns >= NS_PER_DAY:  # Yahoo fills holidays with the last close
+        repeated = market.at[1:][np.isclose(market.prices[1:], market.prices[:-1], rtol=1e-9, atol=0)]
+        outside = np.setdiff1d(outside, repeated).tolist()
+    if outside:
         yield "outside", _days(outside)
     if market.book.strategy.flat_before_close_min:
         ends = calendar.day_closes[(market.at[0] < calendar.day_closes) & (calendar.day_closes < market.at[-1])]

@@ -136,6 +136,7 @@ def test_commands_that_run_a_book_allow_its_files_without_keys(command: str, mon
     monkeypatch.setattr("quorum.cli.live.books.changes_of", Mock(return_value=[]))
     monkeypatch.setattr("quorum.streams.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now")))
     write_book()
+    Path("archive").mkdir()
     assert quorum(*command.split(), "book.yaml").err in ("", "quorum: would run now\n")
     assert not is_trusted(Code.of("mine.py", IMPURE))
     assert may_run_live(Code.of("mine.py", IMPURE)) == (command != "books apply --dry-run")

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from quorum.archive.importers.corporate_actions import action_id, at_local_midnight, order_of
+from quorum.archive.action_rules import action_id, at_local_midnight, order_of
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.run import read_batches
 from quorum.archive.importers.settings import Settings, check_options

@@ -42,12 +42,12 @@ class Dates:
         table = np.empty((len(bars), len(FIELDS)))
         for n, calendar in enumerate(self._calendars):
             rows = self._calendar_of[k] == n
-            table[rows] = _fields(_trading_days(calendar), at[rows], self._lengths[timeframe[rows]])
+            table[rows] = date_fields(trading_days(calendar), at[rows], self._lengths[timeframe[rows]])
         return table
 
 
 @lru_cache(32)
-def _trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
+def trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
     """Return each trading day's date, open and close, the first dates of its week and month, and its month's number."""
     calendar = calendar or always_open()
     dates, opens, closes = (times // NS_PER_S for times in (calendar.days, calendar.day_opens, calendar.day_closes))
@@ -55,7 +55,8 @@ def _trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
     return dates, opens, closes, first_dates(dates, WEEK_S), first_dates(dates, MONTH_S), numbers
 
 
-def _fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
+def date_fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
+    """Return float64[bars, FIELDS] for bars with these starts and lengths, in s. `days` are the `trading_days`."""
     dates, opens, closes, weeks, months, numbers = days
     first = closes.searchsorted(at, "right")
     last, ends = first.copy(), at + length_s

@@ -361,7 +361,7 @@ def rule_graph(rule: Definition, settings: Mapping[str, float], instruments: Seq
     """Return the graph of a rule with a book's settings. Raises TypeError or ValueError, or what a formula raises."""
     if rule.defaults.get("last", 0) != 0:
         raise TypeError("`last` is the last wanted position; keep state in a parameter of its own: `state=State()`")
-    builder = _Builder(instruments, bar_s)
+    builder = Builder(instruments, bar_s)
     timeframe = builder.timeframe(rule.every_s)
     values = with_settings(rule(), settings).arguments
     if sum(is_record(value) is True for value in values) > 1:
@@ -377,7 +377,7 @@ def rule_graph(rule: Definition, settings: Mapping[str, float], instruments: Seq
 
 def portfolio_graph(root: Definition, settings: Mapping[str, float], instruments: Sequence[str], bar_s: int) -> Graph:
     """Return the graph of a portfolio's inputs. Its `across` takes any series. Raises as `rule_graph` does."""
-    builder, arguments = _Builder(instruments, bar_s), []
+    builder, arguments = Builder(instruments, bar_s), []
     builder.argument("close", close, 0)  # a graph computes at least one node
     for name, value in zip(root.parameters, with_settings(root(), settings).arguments, strict=True):
         is_across = isinstance(value, Series) and value.definition is across
@@ -390,7 +390,7 @@ def portfolio_graph(root: Definition, settings: Mapping[str, float], instruments
 
 def table_graph(series: Mapping[str, Series], instruments: Sequence[str], bar_s: int, every_s: int = 0) -> Graph:
     """Return a graph that reports each series, a single number, on every bar. Raises as `rule_graph` does."""
-    builder = _Builder(instruments, bar_s)
+    builder = Builder(instruments, bar_s)
     timeframe = builder.timeframe(every_s)
     arguments = tuple(builder.number(name, each, timeframe) for name, each in series.items())
     return builder.graph(Node("table", "table", timeframe, arguments), tuple(series))
@@ -448,15 +448,15 @@ def _record(value: Any) -> Any:
     return value._make(map(float, value))
 
 
-class _Builder:
+class Builder:
     """Collects nodes, inputs first."""
 
     def __init__(self, instruments: Sequence[str], bar_s: int) -> None:
-        self._instruments, self._timeframes = instruments, [bar_s]
-        self._nodes: list[Node] = []
+        self._instruments, self.timeframes = instruments, [bar_s]
+        self.nodes: list[Node] = []
         self._keys: list[str] = []
-        self._series: dict[str, float | None] = {}
-        self._shares: dict[int, dict[str, int]] = {}
+        self.series: dict[str, float | None] = {}
+        self.shares: dict[int, dict[str, int]] = {}
         """The nodes of each confluence score's signals, by the score's node."""
 
     def graph(self, root: Node, names: Sequence[str]) -> Graph:
@@ -467,9 +467,9 @@ class _Builder:
             shown += tuple(
                 (f"{name}.{signal}", each._replace(node=node))
                 for name, each in shown
-                for signal, node in self._shares.get(each.node, {}).items()
+                for signal, node in self.shares.get(each.node, {}).items()
             )
-        graph = Graph(tuple(self._nodes), tuple(self._keys), tuple(self._timeframes), len(self._instruments), shown)
+        graph = Graph(tuple(self.nodes), tuple(self._keys), tuple(self.timeframes), len(self._instruments), shown)
         if root.kind != "rule" and graph.position is not None:
             raise TypeError("only a @rule can read `position`")
         if root.kind == "table" and graph.dividends is not None:
@@ -480,29 +480,29 @@ class _Builder:
                 f"its state has {size:,} numbers, and {most:,} can be saved; use shorter windows on longer bars"
             )
         order = sorted(range(graph.instruments), key=self._instruments.__getitem__)
-        return replace(graph, series=tuple(self._series.items()), order=tuple(order))
+        return replace(graph, series=tuple(self.series.items()), order=tuple(order))
 
     def timeframe(self, every_s: int) -> int:
-        bar_s = self._timeframes[0]
+        bar_s = self.timeframes[0]
         if every_s and (every_s if every_s % MONTH_S else DAY_S) % bar_s:
             raise ValueError(f"bars of {every_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
-        if every_s and every_s not in self._timeframes:
-            self._timeframes.append(every_s)
-        return self._timeframes.index(every_s or bar_s)
+        if every_s and every_s not in self.timeframes:
+            self.timeframes.append(every_s)
+        return self.timeframes.index(every_s or bar_s)
 
     def add(self, node: Node, identity: object = None) -> Input:
         """Add a node unless an equal one exists. By default, nodes are equal if they compute the same."""
         if identity is None:
             arguments = [self._identity(each) for each in node.arguments]
-            identity = node.function and node.function.__module__, self._timeframes[node.timeframe], arguments
+            identity = node.function and node.function.__module__, self.timeframes[node.timeframe], arguments
             identity = identity, getattr(node.initial, "_fields", ())
         key = blake2b(repr((node.kind, node.name, identity)).encode(), digest_size=8).hexdigest()
         if key not in self._keys:
-            if len(self._nodes) == MAX_NODES:
+            if len(self.nodes) == MAX_NODES:
                 raise ValueError(f"it uses more than {MAX_NODES} series")
             self._keys.append(key)
-            self._nodes.append(node)
-        elif self._nodes[self._keys.index(key)].function is not node.function:
+            self.nodes.append(node)
+        elif self.nodes[self._keys.index(key)].function is not node.function:
             raise ValueError(f"two indicators are called {node.name}; define each with `def` and a name of its own")
         return Input(self._keys.index(key))
 
@@ -530,7 +530,7 @@ class _Builder:
         return found
 
     def _is_number(self, argument: Input | Constants | float) -> bool:
-        return isinstance(argument, Input) and argument.instrument != ALL and self._nodes[argument.node].is_number
+        return isinstance(argument, Input) and argument.instrument != ALL and self.nodes[argument.node].is_number
 
     def _input(self, name: str, series: Series, timeframe: int) -> Input:  # noqa: C901 - one case for each kind
         if isinstance(series.definition, Definition):
@@ -540,7 +540,7 @@ class _Builder:
             case "column":
                 found = self.add(Node("column", detail, timeframe, (COLUMNS[detail],)))
             case "position":  # on the book's own bars, so that a longer one's high from before the fill is no peak
-                found = self._defined(valued, (inner, self._timeframes[0] / 60), 0)
+                found = self._defined(valued, (inner, self.timeframes[0] / 60), 0)
             case "published":
                 found = self._published(inner, detail, timeframe)
             case "window":
@@ -559,14 +559,14 @@ class _Builder:
             case "score":
                 score, shares = score_and_shares(series.arguments)
                 found = self._input(name, score, timeframe)
-                self._shares[found.node] = {key: self._input(key, each, timeframe).node for key, each in shares.items()}
+                self.shares[found.node] = {key: self._input(key, each, timeframe).node for key, each in shares.items()}
         return found
 
     def _published(self, name: str, default: float | None, timeframe: int) -> Input:
-        if self._series.setdefault(name, default) != default:
+        if self.series.setdefault(name, default) != default:
             raise ValueError(f"the series {name} has two defaults; use the same one everywhere")
-        node = Node("column", name, timeframe, (bars.WIDTH + list(self._series).index(name),))
-        return self.add(node, (default, self._timeframes[timeframe]))
+        node = Node("column", name, timeframe, (bars.WIDTH + list(self.series).index(name),))
+        return self.add(node, (default, self.timeframes[timeframe]))
 
     def _defined(self, definition: Definition, values: tuple[Any, ...], timeframe: int) -> Input:
         if definition.role == "formula":
@@ -581,7 +581,7 @@ class _Builder:
         return self.add(Node("indicator", definition.name, timeframe, arguments, initial, definition.function))
 
     def _field(self, record: Input, field: str) -> Input:
-        node = self._nodes[record.node]
+        node = self.nodes[record.node]
         fields = getattr(node.initial, "_fields", ())
         if field not in fields:
             raise TypeError(f"{node.name.lstrip('_')} has no `{field}`; its fields are: {', '.join(fields) or 'none'}")
@@ -590,7 +590,7 @@ class _Builder:
     def _of_members(self, found: Input) -> Input:
         """Return a series for all instruments, without a value for those that are no members."""
         own = Input(self._for(found, ALL).node)
-        return self._for(self.add(Node("member", "member", self._nodes[own.node].timeframe, (own,))), ALL)
+        return self._for(self.add(Node("member", "member", self.nodes[own.node].timeframe, (own,))), ALL)
 
     def _for(self, found: Input, instrument: int) -> Input:
         if found.instrument != OWN:

@@ -1,0 +1,1 @@
+"""Puts constraints on trading: for losses, for faults, for operators, and by the calendar."""

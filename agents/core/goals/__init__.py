@@ -1,0 +1,1 @@
+"""Turns targets into goals, and keeps them up to date as orders fill and time passes."""

@@ -1,0 +1,1 @@
+"""Turns market data into last prices and closed bars."""

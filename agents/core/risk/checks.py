@@ -1,0 +1,195 @@
+"""The pre-trade checks that no smaller size would pass, and their table. docs/risk.md explains each."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from decimal import Decimal
+from typing import cast
+
+from quorum.agents.common import margin
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
+from quorum.agents.common.rates import MAX_RATE_AGE_NS
+from quorum.agents.common.rejections import Denial, Reason
+from quorum.agents.core.desk import Desk, Holding
+from quorum.agents.core.goals.levels import price_of
+from quorum.agents.core.state import Missing, Terms
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
+from quorum.schemas.events.decisions import Checked
+
+Reading = tuple[bool, object, object]
+"""Whether a check has passed, its limit, and what it has measured. A check with nothing to log returns None."""
+Check = tuple[Reason, str, Callable[[Desk, Holding, Missing], Reading | None]]
+"""The reason of its rejections, the name of its limit, and its measure."""
+FAILED: Reading = False, "", ""
+
+
+def halted(desk: Desk, holding: Holding) -> Denial | None:
+    """Return a denial while a constraint bars new risk in an instrument."""
+    if not (name := desk.constrained(holding, "stop", "close")):
+        return None
+    is_breaker = (desk.breakers.constraints | holding.constraints)[name].source == "breaker"
+    return Denial("breaker", name) if is_breaker else Denial(cast("Reason", name))
+
+
+def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, passed: list[Checked]) -> Denial | None:
+    """Return a denial for the first check that an entry fails. Append what the others have measured to `passed`."""
+    for reason, limit, measure in table:
+        if reading := measure(desk, holding, entry):
+            is_passed, limit_value, value = reading
+            if not is_passed:
+                return Denial(reason, limit, str(limit_value), str(value))
+            passed.append(Checked(limit=limit, limit_value=str(limit_value), value=str(value)))
+    return None
+
+
+def _restricted(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
+    return FAILED if holding.instrument.is_among(desk.limits.restricted) else None
+
+
+def _short_sale(_: Desk, holding: Holding, entry: Missing) -> Reading | None:
+    return FAILED if entry.terms.side < 0 and not holding.instrument.shortable else None
+
+
+def _hours(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
+    return FAILED if holding.entry_hours and not holding.entry_hours.closes_at(desk.now) else None
+
+
+def _tick(desk: Desk, holding: Holding, _: Missing) -> Reading:
+    least = holding.instrument.at(desk.now).tick_size or FINEST_TICK
+    return holding.market.price >= float(least), least, holding.market.price
+
+
+def _price_age(desk: Desk, holding: Holding, _: Missing) -> Reading:
+    """Measure the age of the last price in seconds of trading time.
+
+    The limit allows for the wait between bars, but not for a bar that arrives late. That one gets `LATE_BAR_S`, and
+    whatever the book has added to the recommended limit for the sake of a delayed feed.
+    """
+    market, clock, most = holding.market, holding.clock, desk.limits.max_price_age_s
+    if market.bar_delay:
+        late_s = LATE_BAR_S + max(0, most - max(USUAL_PRICE_AGE_S, 2 * desk.bar_s))
+        if clock.age(market.priced_at, market.priced_at + market.bar_delay) > late_s * NS_PER_S:
+            most = min(most, late_s)
+    age_s = -(-clock.age(market.priced_at, desk.now) // NS_PER_S)
+    return age_s <= most, most, age_s
+
+
+def _exchange_rate(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
+    oldest = desk.now - MAX_RATE_AGE_NS - desk.bar_s * NS_PER_S
+    for index, _is_inverse in desk.rates.legs.get(desk.rates.currency(holding.index), ()):
+        if desk.listed[index].market.priced_at < oldest:
+            return False, "", desk.listed[index].name
+    return None
+
+
+def _collar(desk: Desk, holding: Holding, entry: Missing) -> Reading:
+    reference, most = _collar_reference(holding, entry.terms), desk.exact["collar_last_bps"]
+    bps = abs((entry.terms.limit or reference) - reference) * 10_000 / reference
+    return bps <= most, figure(most), figure(bps)
+
+
+def _collar_reference(holding: Holding, terms: Terms) -> Decimal:
+    """Return the last price as it will be when an entry trades. For a stop entry, that is its trigger."""
+    price = exact(holding.market.price)
+    return (max if terms.side > 0 else min)(price, terms.trigger or price)
+
+
+def collar_price(desk: Desk, holding: Holding, terms: Terms) -> Decimal | None:
+    """Return the worst price that the collar allows an entry, if the book has a collar."""
+    if not (bps := desk.limits.collar_last_bps):
+        return None
+    edge = moved_by_bps(_collar_reference(holding, terms), terms.side * bps)
+    return level_on_tick(edge, holding.instrument.at(desk.now).tick_size, -terms.side)
+
+
+def _stop(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+    stop, leg = entry.stop and entry.stop.price, entry.leg
+    return (False, stop, leg.price) if stop and leg.side * (leg.price - stop) <= ZERO else None
+
+
+def _stop_distance(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+    distance, leg = entry.stop and entry.stop.distance, entry.leg
+    return (False, figure(leg.price), figure(distance)) if distance and leg.side > 0 and distance >= leg.price else None
+
+
+def _take_profit(_: Desk, __: Holding, entry: Missing) -> Reading | None:
+    profit, leg = entry.take_profit and entry.take_profit.price, entry.leg
+    return (False, profit, leg.price) if profit and leg.side * (profit - leg.price) < ZERO else None
+
+
+def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
+    if holding.trade and holding.trade.rolled:  # it has passed this in the contract before
+        return None
+    side, price = entry.leg.side, entry.leg.price
+    stop, profit = price_of(entry.stop, price, -side), price_of(entry.take_profit, price, side)
+    return reward_to_risk(desk, holding, price, stop, profit)
+
+
+def reward_to_risk(
+    desk: Desk, holding: Holding, price: Decimal, stop: Decimal | None, profit: Decimal | None
+) -> Reading:
+    """Measure the distance to the take-profit over that to the stop. Rounding either to a tick fails no entry."""
+    least, tick = desk.exact["min_reward_to_risk"], price_step(price, holding.instrument.tick_size)
+    if stop is None or profit is None:
+        return not least, figure(least), "no stop" if stop is None else "no target"
+    reward, risk = abs(profit - price), abs(price - stop)
+    return reward + tick > least * (risk - tick), figure(least), figure(reward / risk)
+
+
+def _isolated_distance(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
+    """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
+    instrument, side, price = holding.instrument, entry.terms.side, exact(holding.market.price)
+    if instrument.kind == "spot" or instrument.margin_mode == "cross":
+        return None
+    parts = [margin.Holding(instrument, Decimal(side), side * price * instrument.multiplier, price)]
+    if holding.held(side):
+        parts.append(margin.Holding(instrument, holding.position.quantity, holding.position.cost, price))
+    move = min(side * (price - margin.price_after(part, margin.cushion(part, ZERO, ()))) for part in parts)
+    least = desk.exact["min_liquidation_distance_pct"]
+    return move * 100 / price >= least, figure(least), figure(move * 100 / price)
+
+
+def _orders_today(desk: Desk, _: Holding, __: Missing) -> Reading:
+    count, most = desk.approvals.count if desk.now < desk.approvals.day_end else 0, desk.exact["max_orders_per_day"]
+    return count < most, most, count
+
+
+def _open_orders(desk: Desk, _: Holding, __: Missing) -> Reading:
+    orders = (order for name in desk.active for order in desk.holdings[name].orders.working.values())
+    count, most = sum(order.terms.role == "entry" for order in orders), desk.exact["max_open_orders"]
+    return count < most, most, count
+
+
+CHECKS: tuple[Check, ...] = (
+    ("restricted", "restricted", _restricted),
+    ("not shortable", "", _short_sale),
+    ("the venue is closed", "hours", _hours),
+    ("stale price", "max_price_age_s", _price_age),
+    ("price below one tick", "tick_size", _tick),
+    ("no exchange rate", "", _exchange_rate),
+    ("outside the price collar", "collar_last_bps", _collar),
+    ("the price has passed the stop", "stop_price", _stop),
+    ("the stop is too wide", "stop_distance", _stop_distance),
+    ("the price has passed the target", "target_price", _take_profit),
+    ("too little reward for the risk", "min_reward_to_risk", _reward),
+    ("too close to liquidation", "min_liquidation_distance_pct", _isolated_distance),
+)
+"""The checks of one entry on its own, in order. An entry that fails one asks for no room."""
+COUNTS: tuple[Check, ...] = (
+    ("too many orders", "max_orders_per_day", _orders_today),
+    ("too many open orders", "max_open_orders", _open_orders),
+)
+"""The checks that count entries. They are applied last, as each is approved."""
+
+
+def checks_of(desk: Desk) -> tuple[list[Check], list[Check]]:
+    """Return the rows of `CHECKS` and of `COUNTS` without those whose setting is empty."""
+    if checks_of not in desk.derived:
+        desk.derived[checks_of] = tuple(
+            [row for row in table if getattr(desk.limits, row[1], True) not in (None, (), {})]
+            for table in (CHECKS, COUNTS)
+        )
+    tables: tuple[list[Check], list[Check]] = desk.derived[checks_of]
+    return tables

@@ -1,0 +1,94 @@
+"""Gives a strategy its bars up to now as arrays or data frames. A later bar is never in memory here."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from importlib import import_module
+from typing import Any
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats
+from quorum.agents.series.define import Bar
+
+COLUMNS = "open", "high", "low", "close", "volume", "time"
+
+
+@dataclass(frozen=True)
+class history:  # noqa: N801 - it is written like an indicator
+    """As the default of a parameter, asks for the latest `bars` bars of each instrument, or for all of them.
+
+    A rule receives its instrument's `History`, and a portfolio the `Histories` of all:
+
+        @rule
+        def wanted(bar, last, past=history(200)):
+            return LONG if talib.RSI(past.close)[-1] < 30 else FLAT
+    """
+
+    bars: int | None = None
+
+    def __post_init__(self) -> None:
+        if self.bars is not None and not (type(self.bars) is int and self.bars > 0):
+            raise ValueError(f"history takes a whole number of bars above 0, not {self.bars!r}")
+
+
+def _column(name: str) -> Any:
+    return property(lambda self: self.column(name), doc=f"The column `{name}`; see `column`.")
+
+
+class History:
+    """One instrument's closed bars, oldest first. At the start there are fewer than were asked for."""
+
+    open, high, low, close, volume, time = map(_column, COLUMNS)
+
+    def __init__(self, bars: int | None, everything: Histories) -> None:
+        self.all = everything
+        """The histories of all instruments."""
+        self._most, self._table, self._start, self._end = bars, np.empty((len(COLUMNS), 0)), 0, 0
+
+    def __len__(self) -> int:
+        return self._end - self._start
+
+    def column(self, name: str) -> Floats:
+        """Return float64[bars], which is read-only and never changes. `time` is a bar's start, in s since 1970."""
+        values = self._table[COLUMNS.index(name), self._start : self._end]
+        values.flags.writeable = False
+        return values
+
+    def frame(self) -> Any:
+        """Return a pandas data frame of open, high, low, close and volume, indexed by the bars' starts in UTC."""
+        pd = import_module("pandas")  # it is the strategy's dependency, not ours
+        index = pd.to_datetime(self.time, unit="s", utc=True)
+        return pd.DataFrame({name: self.column(name) for name in COLUMNS[:-1]}, index)
+
+    def append(self, bar: Bar) -> None:
+        """Add a bar that has closed."""
+        if self._end == self._table.shape[1]:
+            kept = self._table[:, self._start :]
+            self._table = np.hstack([kept, np.zeros((len(COLUMNS), len(self) + 64))])
+            self._start, self._end = 0, len(self)
+        self._table[:, self._end] = bar[: len(COLUMNS)]
+        self._end += 1
+        if self._most and len(self) > self._most:
+            self._start += 1
+
+
+class Histories(dict[str, History]):
+    """The histories of the instruments that have had a bar, by symbol."""
+
+    def __init__(self, bars: int | None) -> None:
+        super().__init__()
+        self._most = bars
+
+    def frame(self, column: str = "close") -> Any:
+        """Return a pandas data frame with one column per symbol, in alphabetical order. A missing bar is NaN."""
+        pd = import_module("pandas")  # it is the strategy's dependency, not ours
+        table = pd.DataFrame({name: pd.Series(each.column(column), each.time) for name, each in sorted(self.items())})
+        table.index = pd.to_datetime(table.index, unit="s", utc=True)
+        return table.tail(self._most or len(table))
+
+    def append(self, symbol: str, bar: Bar) -> None:
+        """Add an instrument's bar."""
+        if symbol not in self:
+            self[symbol] = History(self._most, self)
+        self[symbol].append(bar)

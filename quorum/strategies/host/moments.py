@@ -1,0 +1,74 @@
+"""The one place that waits for late bars, so that a strategy answers once for all bars of a period."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.core.desk import Desk, Holding
+from quorum.agents.core.state import Candle
+from quorum.schemas.base import NS_PER_S
+
+LONGEST_WAIT_S = 30
+"""How long after the first live bar the others are awaited; at most a twentieth of a bar. A simulated order that is
+this late still fills at the next open."""
+MAX_MISSED = 3
+"""Periods that a live feed may miss in a row. After that, nobody waits for it until it sends a bar again."""
+Closed = list[tuple[Holding, Candle]]
+
+
+class Moments:
+    """Collects closed bars, and hands them on by period."""
+
+    def __init__(self, desk: Desk, *, compares: bool) -> None:
+        """A strategy that `compares` instruments also waits for the markets that close later on the same date."""
+        self._desk, self._compares = desk, compares
+        self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
+        self._bars: dict[Holding, Candle] = {}
+        self._awaited: dict[Holding, int] = {}
+        """Until when each missing bar is awaited."""
+        self._missed = dict.fromkeys(desk.listed, 0)
+        self._start = 0
+        self.due = NEVER
+        """When the bars that have been collected are handed on without the missing ones, in ns."""
+
+    def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
+        """Take the bars that have closed at this moment. Yield those of each period that is complete or overdue."""
+        for holding, bar in sorted(closed, key=lambda each: each[1].start):
+            if self._bars and (holding in self._bars or bar.start >= self._start + self._desk.bar_s):
+                yield self._release()
+            self._start = self._start if self._bars else bar.start
+            self._bars[holding], self._missed[holding] = bar, 0
+            self._awaited.pop(holding, None)
+        if self._bars:
+            if self.due == NEVER and len(self._bars) < len(self._missed):
+                self._awaited = dict(self._deadlines(now))
+            self.due = max(self._awaited.values(), default=now)
+            if self.due <= now:
+                yield self._release()
+
+    def _deadlines(self, now: int) -> Iterable[tuple[Holding, int]]:
+        """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""
+        first, bar = next(iter(self._bars.items()))
+        own_close = _close(first.calendar, bar)
+        grace = self._grace if first.market.bar_delay or first.market.forming else 0
+        for holding, missed in self._missed.items():
+            is_expected = missed < MAX_MISSED and holding.market.closed_until < bar.end
+            if is_expected and holding not in self._bars and holding.instrument.is_member(bar.start * NS_PER_S):
+                close = _close(holding.calendar, bar)
+                if close == own_close or (self._compares and close > own_close):
+                    yield holding, max(close, now) + grace if grace or close > own_close else now
+
+    def _release(self) -> Closed:
+        for holding in self._awaited:
+            self._missed[holding] += 1
+        closed, self._bars, self._awaited, self.due = list(self._bars.items()), {}, {}, NEVER
+        return closed
+
+
+def _close(calendar: Calendar | None, bar: Candle) -> int:
+    """Return when a market closes the period of a bar, in ns; 0 if it does not trade in it."""
+    start, end = bar.start * NS_PER_S, bar.end * NS_PER_S
+    opens, closes = calendar.span_of_bar(start, end, end - start) if calendar else (start, end)
+    return closes if closes > opens else 0

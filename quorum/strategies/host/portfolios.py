@@ -1,0 +1,155 @@
+"""Calls a `@portfolio` at the end of each period, and turns its weights into targets. See docs/portfolios.md."""
+
+from __future__ import annotations
+
+from collections import Counter
+from datetime import UTC, datetime
+from decimal import localcontext
+from math import fsum, isfinite
+from typing import Any
+
+from quorum.agents.common.money import CONTEXT
+from quorum.agents.common.periods import MONTH_S, WEEK_S
+from quorum.agents.core.desk import Desk, Holding
+from quorum.agents.core.ingestion.bars import period_of
+from quorum.agents.core.ingestion.corporate_actions import is_delisted
+from quorum.agents.core.targets import Target
+from quorum.agents.series.define import Want
+from quorum.agents.series.graph import ALL, Input
+from quorum.agents.series.portfolio import ROUNDING, Day, PortfolioDefinition
+from quorum.schemas.base import NS_PER_S, base_of
+from quorum.schemas.zones import DAY_S
+from quorum.strategies.host.inputs import Inputs
+from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.wants import AnswerError, checked, leg_of
+
+
+class Portfolio:
+    """A portfolio's function, bound to a book."""
+
+    def __init__(self, desk: Desk, definition: PortfolioDefinition, inputs: Inputs) -> None:
+        self._desk, self.definition, self._inputs, count = desk, definition, inputs, definition.count
+        self._period_s = {"bar": 0, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[definition.unit]
+        self._every = count if definition.unit in ("bar", "session") else 1
+        """Bars and sessions are counted. Weeks and months follow the calendar, so three months are quarters."""
+        self._ends_at = self._periods_left = 0
+        self._last: dict[str, float] = {}
+        self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
+        names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
+        uses = Counter(name for own in names.values() for name in own)
+        self._named = {name: holding for holding, own in names.items() for name in own if uses[name] == 1}
+
+    def answer(self, closed: Closed) -> list[Target] | None:
+        """Return a target for each instrument that is wanted or was, if these bars end a period with new weights.
+
+        The first call comes as soon as the indicators have values. Raises AnswerError, or what the function raises.
+        """
+        is_member = self._inputs.indicators.is_member
+        closed = [each for each in closed if each[0].instrument.traded and is_member[each[0].index]]
+        if not closed:
+            return None
+        self._periods_left -= self._ends_period(closed)
+        if self._periods_left > 0 or not (members := self._members()):
+            return None
+        self._periods_left = self._every
+        arguments = [self._argument(each, members) for each in self._inputs.arguments.values()]
+        answer = self.definition.function(self._day(closed, members), *arguments)
+        return None if answer is None else self._targets(self._wants(answer))
+
+    def _ends_period(self, closed: Closed) -> bool:
+        """Return whether the last market has closed a period. One whose last bar is missing is noticed a bar late."""
+        bar = closed[0][1]
+        if self._period_s <= self._desk.bar_s:
+            return True
+        calendars = dict.fromkeys(holding.calendar for holding, _ in closed)
+        ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
+        if not ends_at:  # the bar lies in no session
+            return False
+        was_missed, ends_at = 0 < self._ends_at <= bar.start, max(ends_at, self._ends_at)
+        self._ends_at = ends_at if ends_at > bar.end else 0
+        return was_missed or not self._ends_at
+
+    def _members(self) -> list[Holding]:
+        """Return the instruments that can be traded, have all values, and have had a price within two weeks."""
+        desk, arguments = self._desk, [*self._inputs.arguments.values()]
+        oldest = desk.now - 2 * max(WEEK_S, desk.bar_s) * NS_PER_S
+        return [
+            each
+            for each in self._order
+            if each.market.priced_at >= oldest and each.instrument.is_member(desk.now)
+            if not (each.instrument.kept_flat or is_delisted(each) or 0 < each.instrument.closes_at <= desk.now)
+            if self._inputs.indicators.are_ready(arguments, each.index)
+        ]
+
+    def _argument(self, argument: object, members: list[Holding]) -> object:
+        values, slot = self._inputs.indicators.values, self._inputs.indicators.slot
+        if type(argument) is not Input:
+            return argument
+        if argument.instrument != ALL:
+            return values[slot(argument, 0)]
+        return {self._inputs.symbols[each.index]: values[slot(argument, each.index)] for each in members}
+
+    def _day(self, closed: Closed, members: list[Holding]) -> Day:
+        desk, symbols, (holding, bar) = self._desk, self._inputs.symbols, closed[-1]
+        date = datetime.fromtimestamp(min(bar.end, holding.market.priced_at // NS_PER_S) - 1, UTC)
+        with localcontext(CONTEXT):
+            equity = float(desk.equity())
+            values = {symbols[x.index]: float(desk.value(x)) for x in self._order if x.position.quantity}
+        held, names = (
+            {name: x / (abs(equity) or 1.0) for name, x in values.items()},
+            [symbols[x.index] for x in members],
+        )
+        return Day(date.year, date.month, date.day, date.weekday(), tuple(names), held, equity, dict(self._last))
+
+    # The answer
+
+    def _wants(self, answer: Any) -> dict[Holding, Want]:
+        """Return weights by instrument. They come as a dictionary, a pandas series, or a list in the book's order."""
+        listed, code = self._desk.listed, self._desk.book.strategy.code
+        if hasattr(answer, "items"):
+            weights = dict(answer.items())
+            for name in weights:
+                if name not in self._named:
+                    examples = ", ".join(self._inputs.symbols[each.index] for each in self._order[:5])
+                    raise AnswerError(f"{name!r} does not name one instrument of the book; use names like {examples}")
+            wants = {self._named[name]: checked(weight) for name, weight in weights.items()}
+            if len(wants) < len(answer):
+                raise AnswerError("an instrument has two weights; remove one")
+            return wants
+        sees_symbols = code is None or code.sees_symbols or self._inputs.histories  # their order is another
+        if sees_symbols or type(answer) not in (list, tuple) or len(answer) != len(listed):
+            example = f'{{"{self._inputs.symbols[0]}": 0.5}}'
+            raise AnswerError(f"the portfolio returned a {type(answer).__name__}; return weights by symbol: {example}")
+        return dict(zip(listed, map(checked, answer), strict=True))
+
+    def _targets(self, wants: dict[Holding, Want]) -> list[Target]:
+        symbols, most = self._inputs.symbols, self._desk.book.risk.max_exposure_pct
+        for holding, want in wants.items():
+            if wrong := self._wrong_weight(holding, want):
+                raise AnswerError(f"the weight of {symbols[holding.index]} {wrong}")
+        if 100 * (gross := fsum(abs(want.position) for want in wants.values())) > most * ROUNDING:
+            raise AnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
+        targets, self._last = [], {}
+        for holding in self._order:
+            want = wants.get(holding) or Want(0.0)
+            if want.position:
+                self._last[symbols[holding.index]] = want.position
+            if want.position or holding.goal.side:
+                reason = f"{self.definition.name} rebalances to {100 * want.position:.4g} % of equity"
+                leg = leg_of(want, self._inputs.shares[holding.index])
+                targets.append(Target(instrument=holding.name, legs=(leg,), reason=reason))
+        return targets
+
+    def _wrong_weight(self, holding: Holding, want: Want) -> str:
+        weight, most = want.position, self._desk.book.risk.max_position_pct
+        if not isfinite(weight):
+            return f"is {weight}; return a share of equity, or leave the symbol out"
+        if want.limit or want.trigger or want.minutes:
+            return "has a `limit`, a `trigger` or `minutes`; a weight can only have a stop and a take-profit"
+        if weight < 0 and not holding.instrument.shortable:
+            return f"is {weight:g}, but the instrument is not shortable; set `shortable: true`, or leave it out"
+        return f"is {_beyond(abs(weight), 'max_position_pct', most)}" if 100 * abs(weight) > most * ROUNDING else ""
+
+
+def _beyond(weight: float, name: str, limit: float) -> str:
+    return f"{100 * weight:.8g} % of equity, but risk.{name} is {limit:g}; ask for less, or raise the limit"

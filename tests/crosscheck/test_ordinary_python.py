@@ -1,0 +1,83 @@
+"""Strategies that call TA-Lib, scikit-learn and an optimizer trade on the reconciling core as in a plain loop."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import numpy as np
+import pytest
+
+from quorum import Bar, portfolio, rule
+from quorum.strategies.host.history import history
+from tests.core.runs import daily_book, days, replayed
+from tests.crosscheck.conftest import MISSING_PEER
+
+pd, talib, linear_model, optimize = (
+    pytest.importorskip(name, reason=MISSING_PEER)
+    for name in ("pandas", "talib", "sklearn.linear_model", "scipy.optimize")
+)
+
+_MOVES = np.random.default_rng(1).normal(0, [0.005, 0.01, 0.015], (800, 3))
+_DATES = pd.date_range("2024-01-01", periods=400, tz="UTC")
+OPENS, CLOSES = (pd.DataFrame(100 * np.exp(_MOVES.cumsum(0))[n::2], _DATES, [*"ABC"]).round(2) for n in (0, 1))
+SIXTY_DAYS = history(60)
+
+
+def market(symbols: str) -> list[Any]:
+    prices = ([(o, max(o, c), min(o, c), c) for o, c in zip(OPENS[x], CLOSES[x], strict=True)] for x in symbols)
+    return [bar for k, bars in enumerate(prices) for bar in days(*bars, of=k)]
+
+
+class Rsi:
+    def __call__(self, closes: Any) -> int:
+        return int(talib.RSI(closes.to_numpy(), 5)[-1] < 50)
+
+
+class RefittedMonthly:
+    model: Any = None
+
+    def __call__(self, closes: Any) -> int:
+        returns = closes.pct_change().dropna().to_numpy()
+        if closes.index[-1].is_month_end:
+            self.model = linear_model.LinearRegression().fit(returns[:-1, None], returns[1:])
+        return int(np.sign(self.model.predict(returns[-1:, None])[0])) if self.model else 0
+
+
+@pytest.mark.parametrize("signal", [Rsi, RefittedMonthly])
+def test_a_rule_equals_a_plain_loop(signal: Callable[[], Callable[[Any], int]]) -> None:
+    ours, plain = signal(), signal()
+
+    @rule
+    def wanted(bar: Bar, last: float, past: Any = SIXTY_DAYS) -> int:
+        return ours(past.frame().close)
+
+    done = replayed(daily_book(risk={"order_quantity": 10}), wanted, market("A"))
+    cash, held = 100_000.0, 0
+    for n in range(1, len(CLOSES)):
+        change = 10 * plain(CLOSES.A.iloc[:n].tail(60)) - held
+        cash, held = cash - change * OPENS.A.iloc[n], held + change
+    assert len(done.fills()) > 50
+    assert float(done.loop.desk.accounts.cash) == pytest.approx(cash, abs=1e-6)
+    assert done.held().get("A", 0) == held
+
+
+def least_variance(closes: Any) -> Any:
+    risk, invested = (100 * closes.pct_change()).cov().to_numpy(), {"type": "eq", "fun": lambda w: w.sum() - 0.9}
+    found = optimize.minimize(lambda w: w @ risk @ w, [0.3] * 3, bounds=[(0, 0.6)] * 3, constraints=invested)
+    return pd.Series(found.x, closes.columns)
+
+
+def test_an_optimized_portfolio_equals_a_plain_loop() -> None:
+    @portfolio(every="month")
+    def wanted(day: Any, past: Any = SIXTY_DAYS) -> Any:
+        return least_variance(past.frame()) if len(past["A"]) > 20 else None
+
+    done = replayed(daily_book("ABC"), wanted, market("ABC"))
+    cash, held = 100_000.0, 0 * CLOSES.iloc[0]
+    for n in np.flatnonzero(_DATES.is_month_end):
+        equity = cash + held @ CLOSES.iloc[n]
+        change = least_variance(CLOSES.iloc[: n + 1].tail(60)) * equity // CLOSES.iloc[n] - held
+        cash, held = cash - change @ OPENS.iloc[n + 1], held + change
+    assert float(done.loop.desk.accounts.cash) == pytest.approx(cash, abs=1e-6)
+    assert done.held() == held.to_dict()

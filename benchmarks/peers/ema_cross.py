@@ -32,7 +32,7 @@ def wanted(fast, slow):
     return np.sign(ema(fast) - ema(slow)).fillna(0).clip(lower=0 if sides == "long" else -1).to_numpy()
 
 
-def backtesting(pairs):
+def backtesting(pairs, levels=None):
     import pandas as pd
     from backtesting import Backtest, Strategy
 
@@ -45,10 +45,14 @@ def backtesting(pairs):
                 self.side = side
                 self.position.close()
                 if side:
-                    (self.buy if side > 0 else self.sell)(size=1)
+                    (self.buy if side > 0 else self.sell)(size=1, **levels(side, self.data.Close[-1]) if levels else {})
 
     result = Backtest(pd.DataFrame(bars, times).rename(columns=str.title), Cross, cash=CASH, commission=FEE).run()
     yield result["# Trades"] + len(result["_strategy"].trades), result["Equity Final [$]"]
+
+
+def backtesting_bracket(pairs):
+    return backtesting(pairs, lambda side, close: {"sl": close * (1 - side * 0.005), "tp": close * (1 + side * 0.01)})
 
 
 def raptorbt(pairs):

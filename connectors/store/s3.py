@@ -282,7 +282,8 @@ class S3Store:
             raise self._refused(key, error) from None
 
     def _refused(self, key: str, error: Exception) -> StoreError:
-        place = f"{self.where}/{key}" if key else self.where
+        lacks_bucket = isinstance(error, failures.ClientError) and code_of(error) == "NoSuchBucket"
+        place = f"{self.where}/{key}" if key and not lacks_bucket else self.where
         if isinstance(error, failures.ClientError) and (keys := self._session.get_credentials()):
             said = error.response.get("Error", {})
             for secret in filter(None, (keys.secret_key, keys.token)):  # a server may quote the request

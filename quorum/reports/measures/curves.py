@@ -82,7 +82,8 @@ def returns_per_year(days: Ints | Sequence[int], periods_per_year: int) -> int:
     if step == 1:
         return periods_per_year
     steps = np.diff(np.unique(days))  # weekends and holidays lengthen some, and longer ones are holes in the data
-    return max(1, round(365 / float(steps[steps <= step + LONGEST_WEEKEND_DAYS].mean())))
+    mean = float(steps[steps <= step + LONGEST_WEEKEND_DAYS].mean())
+    return max(1, round(365 / (mean if step % 7 else max(mean, step))))  # a week that ends on Thursday is still one
 
 
 def _usual_step(days: Ints | Sequence[int]) -> int:

@@ -100,12 +100,12 @@ class Venue:
     def facts(self) -> Facts:
         """Return what the exchange's list of markets says about this one."""
         market = self._exchange.markets[self.symbol]
-        steps = market["precision"] if self._exchange.precisionMode == ccxt.TICK_SIZE else {}
+        steps = (market["precision"] or {}) if self._exchange.precisionMode == ccxt.TICK_SIZE else {}
         numbers = {
             "lot_size": steps.get("amount"),
             "tick_size": steps.get("price"),
             "multiplier": market["contractSize"],
-            "min_notional": market["limits"]["cost"]["min"],
+            "min_notional": ((market["limits"] or {}).get("cost") or {}).get("min"),
         }
         return read(
             f"the markets of {self.name}",

@@ -171,7 +171,7 @@ class MomentLoop:
                 self._push(self.exchange.cancel(each))
             elif type(each) is ActionApplied:
                 self._push(self.exchange.on_action(each))
-                self.host.inputs.follow_action(each)
+                self.host.follow_action(each)
 
     def _push(self, answers: Iterable[Event]) -> None:
         """Take the answers of the venue, whose orders and deadlines may have changed."""

@@ -34,6 +34,10 @@ class Candle(Struct, gc=False):
     close: float
     volume: float
 
+    def of_shares(self, n: float) -> Candle:
+        """Return this bar for a unit of `n` shares."""
+        return Candle(self.start, self.end, self.open * n, self.high * n, self.low * n, self.close * n, self.volume / n)
+
 
 class Market(Struct):
     """What is known of an instrument's prices."""
@@ -298,7 +302,7 @@ class Lot(Struct, gc=False):
     """What `ordered` is in the unit of the targets."""
     approval: str
     stop: Trigger | None
-    """As it was approved. From the first fill on, it is a price, and so is `take_profit`."""
+    """As it was approved. From the first fill on, it is a price that follows the trade. So is `take_profit`."""
     take_profit: Trigger | None
     held: Decimal = ZERO
 

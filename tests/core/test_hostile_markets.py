@@ -8,7 +8,7 @@ from quorum.schemas.codec import encode_lines
 from tests.core.hostile import covered_scenario, faults, run
 from tests.tiers import sized
 
-FOUND_FAULTS = 72, 160, 169, 215, 304, 365
+FOUND_FAULTS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_484, 1_503, 1_780
 
 
 @pytest.mark.parametrize("seed", sorted({*range(sized(15, nightly=500)), *FOUND_FAULTS}))

@@ -121,13 +121,20 @@ def _reduced(desk: Desk, holding: Holding, side: int, order: Order | None, befor
             trade.size = goal.now.size
         else:
             trade.size *= float(held / before)
+            if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
+                size_again(holding)
     if not held:
-        holding.trade = None
-        goal.adds, goal.reached = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size), []
-        if goal.side == side and not (goal.now or goal.adds):
-            give_up(desk, holding, side, "closed")
-        elif goal.side == side:  # a constraint has closed it, so it is entered afresh once that is lifted
-            size_again(holding)
+        _closed(desk, holding, side)
+
+
+def _closed(desk: Desk, holding: Holding, side: int) -> None:
+    goal = holding.goal
+    holding.trade = None
+    goal.adds, goal.reached = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size), []
+    if goal.side == side and not (goal.now or goal.adds):
+        give_up(desk, holding, side, "closed")
+    elif goal.side == side:  # a constraint has closed it, so it is entered afresh once that is lifted
+        size_again(holding)
 
 
 def _is_abandoned(holding: Holding, trade: Trade, held: Decimal) -> bool:

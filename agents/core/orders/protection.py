@@ -25,13 +25,12 @@ def reconcile_protection(desk: Desk, holding: Holding) -> None:
         if not lot.held and entry not in orders.working:
             del orders.lots[entry]
             continue
-        stop, profit = lot.stop, lot.take_profit
         if lot.held and trade:
-            price = tightest(lot.side, trade.stop, trade.stops.get(entry))
-            stop, profit = Trigger(price) if price else None, Trigger(trade.take_profit) if trade.take_profit else None
-        if stop or profit or resting:
-            _keep_at(desk, holding, entry, "stop", stop, resting.pop((entry, "stop"), []))
-            _keep_at(desk, holding, entry, "target", profit, resting.pop((entry, "target"), []))
+            stop, profit = tightest(lot.side, trade.stop, trade.stops.get(entry)), trade.take_profit
+            lot.stop, lot.take_profit = Trigger(stop) if stop else None, Trigger(profit) if profit else None
+        if lot.stop or lot.take_profit or resting:
+            _keep_at(desk, holding, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
+            _keep_at(desk, holding, entry, "target", lot.take_profit, resting.pop((entry, "target"), []))
     for idle in resting.values():
         for order in idle:
             cancel(desk, holding, order, "position closed")

@@ -39,7 +39,9 @@ def wanted_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
     stays = goal.side == side and not (trade and trade.ended_by) and not desk.constrained(holding, "close")
     left = min(held, goal.most) if stays else ZERO
     surplus = held - left
-    if trade and trade.ended_by and goal.side != -side:  # a reversal counts only on its own exit
+    if (
+        trade and trade.ended_by not in (None, "target") and goal.side != -side
+    ):  # a reversal counts only on its own exit
         surplus -= _being_stopped(holding)
     wanted = {Terms("exit", -side): surplus} if surplus > ZERO else {}
     for leg in goal.trims:

@@ -35,7 +35,7 @@ def approve_exit(desk: Desk, holding: Holding, terms: Terms, quantity: Decimal) 
         reason, kind = "the rest of its position was stopped or closed", "early_exit"
     elif terms.limit:
         kind = "limit_exit"
-    elif goal.side == -terms.side and goal.most:
+    elif goal.side == -terms.side and goal.most and not (trade and trade.ended_by):
         kind = "rebalance" if goal.unit == "weight" else "scale_out"
     price = holding.market.price or float(FINEST_TICK)
     proposal = desk.emit(

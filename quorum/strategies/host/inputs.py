@@ -94,12 +94,8 @@ class Inputs:
         overdue: Bars = []
         bars: Bars = []
         for holding, bar in self._with_missing(closed) if self.is_aligned else closed:
-            k, seen = holding.index, bar
-            if (n := self.shares[k]) != 1.0:
-                seen = Candle(
-                    bar.start, bar.end, bar.open * n, bar.high * n, bar.low * n, bar.close * n, bar.volume / n
-                )
-            self._last[k] = seen
+            k = holding.index
+            seen = self._last[k] = bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
             bars.append((0, k, self._makers[0][k].make(seen)))
             if len(self._makers) > 1:
                 self._extend_longer(holding, seen, overdue, bars)

@@ -25,7 +25,8 @@ class Moments:
         """A strategy that `compares` instruments also waits for the markets that close later on the same date."""
         self._desk, self._compares = desk, compares
         self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
-        self._bars: dict[Holding, Candle] = {}
+        self.bars: dict[Holding, Candle] = {}
+        """Those that wait for the others of their period."""
         self._awaited: dict[Holding, int] = {}
         """Until when each missing bar is awaited."""
         self._missed = dict.fromkeys(desk.listed, 0)
@@ -36,13 +37,13 @@ class Moments:
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
         """Take the bars that have closed at this moment. Yield those of each period that is complete or overdue."""
         for holding, bar in sorted(closed, key=lambda each: each[1].start):
-            if self._bars and (holding in self._bars or bar.start >= self._start + self._desk.bar_s):
+            if self.bars and (holding in self.bars or bar.start >= self._start + self._desk.bar_s):
                 yield self._release()
-            self._start = self._start if self._bars else bar.start
-            self._bars[holding], self._missed[holding] = bar, 0
+            self._start = self._start if self.bars else bar.start
+            self.bars[holding], self._missed[holding] = bar, 0
             self._awaited.pop(holding, None)
-        if self._bars:
-            if self.due == NEVER and len(self._bars) < len(self._missed):
+        if self.bars:
+            if self.due == NEVER and len(self.bars) < len(self._missed):
                 self._awaited = dict(self._deadlines(now))
             self.due = max(self._awaited.values(), default=now)
             if self.due <= now:
@@ -50,12 +51,12 @@ class Moments:
 
     def _deadlines(self, now: int) -> Iterable[tuple[Holding, int]]:
         """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""
-        first, bar = next(iter(self._bars.items()))
+        first, bar = next(iter(self.bars.items()))
         own_close = _close(first.calendar, bar)
         grace = self._grace if first.market.bar_delay or first.market.forming else 0
         for holding, missed in self._missed.items():
             is_expected = missed < MAX_MISSED and holding.market.closed_until < bar.end
-            if is_expected and holding not in self._bars and holding.instrument.is_member(bar.start * NS_PER_S):
+            if is_expected and holding not in self.bars and holding.instrument.is_member(bar.start * NS_PER_S):
                 close = _close(holding.calendar, bar)
                 if close == own_close or (self._compares and close > own_close):
                     yield holding, max(close, now) + grace if grace or close > own_close else now
@@ -63,7 +64,7 @@ class Moments:
     def _release(self) -> Closed:
         for holding in self._awaited:
             self._missed[holding] += 1
-        closed, self._bars, self._awaited, self.due = list(self._bars.items()), {}, {}, NEVER
+        closed, self.bars, self._awaited, self.due = list(self.bars.items()), {}, {}, NEVER
         return closed
 
 

@@ -12,6 +12,7 @@ from quorum.agents.series.define import Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.actions import ActionApplied
 from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.moments import Closed, Moments
 from quorum.strategies.host.portfolios import Portfolio
@@ -29,6 +30,8 @@ class StrategyHost:
         self._successors = [desk.holdings[name] for name in desk.predecessors]
         """The futures that have not taken over yet."""
         self._is_idle = [not each.instrument.traded or each in self._successors for each in desk.listed]
+        self._dividends: list[ActionApplied] = []
+        """Those that have come after a bar which the strategy has not seen yet."""
         self.moments = Moments(desk, compares=bool(self._portfolio or self.inputs.is_aligned))
 
     def answer(self, closed: Closed, now: int) -> None:
@@ -36,26 +39,42 @@ class StrategyHost:
 
         Whatever the strategy raises is passed on, with a note that names the bar.
         """
-        inputs = self.inputs
         if self._successors:
             self._follow_rolls()
         is_alone = len(self._is_idle) == len(closed) == 1
         for period in (closed,) if is_alone else self.moments.complete(closed, now):
-            for bars in inputs.rounds(period):
-                targets, k = [], None
-                try:
-                    inputs.update(bars)
-                    for timeframe, k, bar in bars if self._rules else ():
-                        is_asked = timeframe == inputs.timeframe and inputs.indicators.is_member[k]
-                        if is_asked and not self._is_idle[k] and (target := self._rules[k].answer(bar)):
-                            targets.append(target)
-                except Exception as error:
-                    error.add_note(self._where(period, k))
-                    raise
-                if targets:
-                    self._state(sorted(targets, key=lambda each: each.instrument), now)
+            self._take(period, now)
             if self._portfolio:
                 self._rebalance(self._portfolio, period, now)
+            while self._dividends:
+                self.inputs.follow_action(self._dividends.pop(0))
+
+    def follow_action(self, action: ActionApplied) -> None:
+        """Follow a corporate action. In Tokyo, an ex-date begins while the last bar still waits for New York's."""
+        holding, waiting = self._desk.holdings[action.instrument], self.moments.bars
+        if holding in waiting and action.action == "dividend":
+            self._dividends.append(action)
+            return
+        if holding in waiting and action.action == "split":
+            waiting[holding] = waiting[holding].of_shares(action.old_shares / action.new_shares)
+        self.inputs.follow_action(action)
+
+    def _take(self, period: Closed, now: int) -> None:
+        """Update the inputs with the bars of a period, and let the rules answer."""
+        inputs = self.inputs
+        for bars in inputs.rounds(period):
+            targets, k = [], None
+            try:
+                inputs.update(bars)
+                for timeframe, k, bar in bars if self._rules else ():
+                    is_asked = timeframe == inputs.timeframe and inputs.indicators.is_member[k]
+                    if is_asked and not self._is_idle[k] and (target := self._rules[k].answer(bar)):
+                        targets.append(target)
+            except Exception as error:
+                error.add_note(self._where(period, k))
+                raise
+            if targets:
+                self._state(sorted(targets, key=lambda each: each.instrument), now)
 
     def _rebalance(self, portfolio: Portfolio, period: Closed, now: int) -> None:
         try:

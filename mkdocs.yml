@@ -133,3 +133,4 @@ nav:
           - decisions/0022-a-what-if-starts-at-the-beginning.md
           - decisions/0023-one-of-each.md
           - decisions/0024-alerts-through-apprise.md
+          - decisions/0025-strategies-outside-one-reconciling-step.md

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from decimal import Decimal
 
+from quorum.agents.common.money import ZERO
 from quorum.agents.common.order import SIGN
 from quorum.agents.core.desk import Desk, Holding
 from quorum.agents.core.state import Order
@@ -74,7 +75,7 @@ def unbalanced(desk: Desk) -> str:
         else:
             costs[desk.rates.foreign.get(holding.index, "")] += holding.position.cost
     gaps = [each.earned - costs[currency] - each.cash for currency, each in accounts.balances.items()]
-    earned_at_home = accounts.realised - accounts.fees - sum(each.booked for each in accounts.balances.values())
+    earned_at_home = accounts.realised - accounts.fees - sum((x.booked for x in accounts.balances.values()), ZERO)
     gaps.append(desk.book.cash + earned_at_home - costs[""] - accounts.cash)
     return "cash and positions do not add up to the fills" if any(gaps) else ""
 

@@ -22,4 +22,4 @@ def count_answer(desk: Desk, *, is_rejection: bool) -> None:
         latest.append(is_rejection)
         del latest[: -settings.rate_window]
         if is_rejection:
-            board.measure(desk, "rejected_orders", 100 * sum(latest) / settings.rate_window)
+            board.measure(desk, "rejected_orders", 100 * latest.count(True) / settings.rate_window)

@@ -174,7 +174,7 @@ class Desk:
         return event
 
     def alert(self, severity: str, text: str, key: str = "") -> None:
-        """Tell the operators something about an instrument, or about the book."""
+        """Emit an alert about an instrument, or about the book."""
         self.emit(AlertRaised, key or self.book.name, self.cause, severity=severity, text=text[:MAX_NOTE_CHARS])
 
     def touch(self, holding: Holding) -> None:

@@ -102,7 +102,7 @@ def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trig
 
 
 def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
-    """Give a position the goal's new levels, let its stop trail, and return where the stop should now be.
+    """Apply the goal's new levels to a position, trail its stop, and return where the stop should now be.
 
     A stop entry on the other side reverses the position, so the stop is no farther away than its trigger.
     """

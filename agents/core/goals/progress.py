@@ -35,7 +35,7 @@ def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
 
 
 def pass_time(desk: Desk, holding: Holding) -> None:
-    """Give up a target whose time is up."""
+    """End a goal at its time limit, or schedule a clock tick for that."""
     target = holding.goal.target
     if target and target.until > desk.now:
         desk.wake(target.until, holding)

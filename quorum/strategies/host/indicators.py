@@ -55,7 +55,7 @@ class Indicators:
         return all(has_value(self.values[self.slot(each, k)]) for each in arguments if type(each) is Input)
 
     def constant(self, value: object) -> int:
-        """Give a value that is no series a place in `values`, and return that."""
+        """Append a constant to `values`, and return its index."""
         self.values.append(value.values if isinstance(value, Constants) else value)
         return len(self.values) - 1
 

@@ -1,414 +1,368 @@
-"""All agents of one book, as one deterministic state machine.
-
-Nothing is decided here. The desk dispatches events as `agents.pipeline` says, and lets `agents.scan` skip the rows of
-market data that no agent waits for.
-"""
+"""A book's settings and state in one place, and the questions that every part asks of them."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
-from operator import attrgetter
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from decimal import Context, Decimal
+from functools import cache
+from heapq import heappop, heappush
+from math import inf
+from typing import Any, TypeVar, get_type_hints
 
 import msgspec
-import numpy as np
+from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, Frame
-from quorum.agents.common.kernels import Specialized
-from quorum.agents.common.periods import bar_periods
-from quorum.agents.common.records import WAKES_STRATEGY
+from quorum.agents.common.calendar import Calendar, Clock, calendars, clocks, entry_hours
+from quorum.agents.common.changes import limits_with, permitted
+from quorum.agents.common.frame import Published
+from quorum.agents.common.money import CONTEXT, ONE, ZERO, exact
+from quorum.agents.common.position import OpenTrade, Position
+from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.seen import SeenEntries
-from quorum.agents.common.snapshot import NEVER, Reindex, Timed
-from quorum.agents.market.agent import Market
-from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, is_unfamiliar, with_similar_trades
-from quorum.agents.orders.agent import Orders
-from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST
-from quorum.agents.portfolio import Portfolio
-from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import BREAKER_MODULES, board, losses, rolling, takes_ticks
-from quorum.agents.rollout.agent import Rollout, panel_of
-from quorum.agents.scan.layout import UNBOUNDED, Arrays, MarkBuffer, MarkTicks, Watch
-from quorum.agents.scan.marks import MarkedSpan
-from quorum.agents.scan.reach import Reach
-from quorum.agents.scan.rows import MAX_MARK_TICKS, apply_one_row, scan
-from quorum.agents.series.evaluate import NO_CODE, Runtime
-from quorum.agents.state.agent import Agent, Handler
-from quorum.agents.state.optional import STATEFUL, in_use
-from quorum.agents.state.view import View
-from quorum.agents.strategy import exits, gap, rolls, rule, weights
-from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.runner import RuleRunner
-from quorum.agents.voting.agent import Voting
-from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book
-from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.control import clock_tick
-from quorum.schemas.events.decisions import PositionWanted
-from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.topics import TOPIC_OF
+from quorum.agents.common.snapshot import NEVER, pack, unpack
+from quorum.agents.state.memory import Memory
+from quorum.agents.state.rollout import RolloutState
+from quorum.agents.state.texts import Texts
+from quorum.agents.state.trading import (
+    Accounts,
+    Answers,
+    Approvals,
+    Balance,
+    Breakers,
+    Candle,
+    Constraint,
+    Ending,
+    Goal,
+    Market,
+    Orders,
+    Peaks,
+    Permits,
+    Signal,
+    Trade,
+    Wait,
+)
+from quorum.agents.state.voting import Voting
+from quorum.schemas.base import NS_PER_DAY, Event, derived_id
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.fields import MAX_NOTE_CHARS
 
-MAX_DEPTH = 100
-"""Longest chain of answers to answers. A longer one means that agents answer each other in a loop."""
-MAX_CAUSES = 1024
-"""How many ids `_keep_ids_apart` remembers: those of the latest market events and texts that an agent answered."""
-
-_FROM_FEEDS = frozenset((*MARKET_EVENTS, NewsPublished, TweetPosted))
-"""Inputs whose ids are chosen by feeds."""
-_DUE = attrgetter("due")
-_Bound = tuple[Handler, Agent[Any]]
+E = TypeVar("E", bound=Event)
+T = TypeVar("T")
+_UNIT = Context(prec=20, rounding=CONTEXT.rounding)
+"""Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
 
 
-class Saved(msgspec.Struct, frozen=True):
-    """A desk's snapshot: each agent's state by name, and the ids of the latest journal entries."""
+class Holding:
+    """Everything about one instrument. The annotated attributes are its state; the others follow from the settings."""
 
-    agents: dict[str, bytes]
-    seen: list[str]
-    causes: list[str]
-    modules_off: list[str]
-    instruments: tuple[str, ...] = ()
-    """The book's instruments when the snapshot was taken, in the book's order."""
+    market: Market
+    position: Position
+    round_trip: OpenTrade
+    filled_at: int
+    units: float
+    """What equity gains if the price rises by 1."""
+    highs: Peaks
+    """Of the window in which fast moves are measured. `lows` are negated."""
+    lows: Peaks
+    breaches: dict[str, float]
+    """The breakers that trip at the end of this moment, each with its worst value."""
+    doubted_fills: list[float]
+    """The prices of this moment's fills that were far from the market. Its bar may yet explain them."""
+    constraints: dict[str, Constraint]
+    signal: Signal
+    routed_to: int
+    """Which of its `listings` has the goal."""
+    goal: Goal
+    trade: Trade | None
+    ending: Ending
+    wait: Wait | None
+    permits: Permits
+    orders: Orders
+    quiet_from: float
+    """A price from here to `quiet_to` calls for no decision, unless it closes the bar with the number `wake_bar`."""
+    quiet_to: float
+    wake_bar: int
+    wake_at: int
+    """Time of its next deadline."""
+
+    def __init__(
+        self, index: int, instrument: Instrument, calendar: Calendar | None, hours: Calendar | None, clock: Clock
+    ) -> None:
+        self.index, self.name, self.instrument = index, instrument.id, instrument
+        self.calendar, self.entry_hours, self.clock = calendar, hours, clock
+        self.market, self.position, self.round_trip, self.orders = Market(), Position(), OpenTrade(), Orders()
+        self.goal, self.trade, self.ending, self.wait, self.constraints = Goal(), None, Ending(), None, {}
+        self.signal, self.permits, self.routed_to, self.filled_at, self.units = Signal(), Permits(), 0, 0, 0.0
+        self.lead, self.listings = self, [self]
+        """The venues of a routed symbol. The first is the `lead`, whose bars and votes count."""
+        self.highs, self.lows, self.breaches, self.doubted_fills = [], [], {}, []
+        self.quiet_from, self.quiet_to, self.wake_bar, self.wake_at = -inf, inf, NEVER, NEVER
+
+    @property
+    def trading(self) -> Holding:
+        """The listing that has this symbol's goal."""
+        return self.listings[self.lead.routed_to]
+
+    @property
+    def is_shortable(self) -> bool:
+        """Whether any listing can be sold short."""
+        return self.instrument.shortable or any(each.instrument.shortable for each in self.listings)
+
+    def held(self, side: int) -> Decimal:
+        """Return the quantity that is held on a side."""
+        quantity = self.position.quantity * side
+        return quantity if quantity > ZERO else ZERO  # noqa: FURB136 - `max` takes twice as long
+
+    def reach(self, side: int) -> Decimal:
+        """Return the position on a side if every working entry fills, and no exit does."""
+        quantity = self.held(side)
+        for order in self.orders.working.values():
+            if order.terms.side == side and order.terms.role == "entry":
+                quantity += order.open
+        return quantity
+
+    def entry_price(self) -> Decimal:
+        """Return the open position's average price. That of a rolled one goes back to its first contract."""
+        average = self.position.cost / (self.position.quantity * self.instrument.multiplier)
+        return average + self.trade.entry_offset if self.trade else average
 
 
 class Desk:
-    """The state of a book, and how journal entries change it."""
+    """A book. The annotated attributes and the holdings are its state."""
 
-    def __init__(self, book: Book, runtime: Runtime = NO_CODE) -> None:
-        """Build the agents over one view. `runtime` runs the book's files."""
-        self.book, self.view = book, View(book)
-        view = self.view
-        if book.rollout.candidates:
-            view.panel = partial(panel_of, view)
-        self.market, self.portfolio, self.orders = Market(view), Portfolio(view), Orders(view)
-        annotate = partial(with_similar_trades, view) if book.rag and book.rag.show_to_models else None
-        self.voting = Voting(view, annotate, partial(is_unfamiliar, view) if book.spares_questions else None)
-        self.strategy, self.risk = Strategy(view, runtime), Risk(view, runtime, MEMORY_CHECKS)
-        self.memory, self.rollout = Memory(view), Rollout(view)
-        owners = self.market, self.voting, self.strategy, self.risk, self.orders, self.portfolio
-        self.agents: dict[str, Agent[Any]] = {agent.name: agent for agent in (*owners, self.memory, self.rollout)}
-        self._off = {f"quorum.agents.{path}" for path, is_used in in_use(book).items() if not is_used}
-        self._routes = {kind: on for kind in TOPIC_OF if (on := self._bound(HANDLERS.get(kind.__name__, ())))}
-        self._gates = {kind: gate for kind in TOPIC_OF for base, gate in GATES.items() if issubclass(kind, base)}
-        self._last = self._bound(LAST)
-        self._has_market_handlers = any(kind in self._routes for kind in MARKET_EVENTS)
-        """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
-        has_timed_breaker = any(takes_ticks(each) for each in BREAKER_MODULES if each not in self._off)
-        self.can_skip_marks = EquityMarked not in self._routes and not has_timed_breaker
-        """Whether a scan may pass equity marks and their clock ticks, which then reach no handler."""
-        self._has_windows = rolling.__name__ not in self._off
-        self._answered = [agent.answered for agent in self.agents.values()]
-        self._seen = seen = SeenEntries()
-        view.has_ticked = lambda now: seen.has(clock_tick(book.name, now, 0))
-        self._causes: dict[str, None] = {}
-        self.due = NEVER
-        """Time of the next clock tick that an agent needs, in ns."""
-        self.dispatch_due = NEVER
-        """Like `due`, without the ticks that only mark equity or start a day. A scan handles those."""
-        count = len(book.instruments)
-        self._buffer = MarkBuffer(np.zeros((MAX_MARK_TICKS, 2), np.int64), np.zeros((MAX_MARK_TICKS, count)))
-        self.mark_ticks = self._no_ticks = self._buffered_ticks(0)
-        """Clock ticks that the last scan handled between rows."""
-        self.is_touched = False
-        """Whether the row at which the last scan stopped may affect the venue's working orders."""
-        self._reach = Reach()
-        self._no_venue = Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
-        self._every_row = Watch(np.zeros(count, np.int64), np.full((count, 4), UNBOUNDED))
-        self._gather()
+    now: int
+    seq: int
+    cause: str
+    """Id of the last journal entry other than market data."""
+    emitted: int
+    """Number of events so far. It keeps their ids apart."""
+    began_at: int
+    """When a live book began; 0 in a backtest."""
+    seen: SeenEntries
+    live_bar: tuple[int, int]
+    """When the newest bar from a live feed ended, and when it was observed; zeros if there has been none."""
+    bars_due_at: int
+    """While some bars of this moment are missing: when to look for them again. The timers wait until then."""
+    priced_seq: int
+    """The last journal entry that has changed a price or the accounts."""
+    accounts: Accounts
+    breakers: Breakers
+    approvals: Approvals
+    answers: Answers
+    texts: Texts
+    voting: Voting
+    rollout: RolloutState
+    memory: Memory
+    changed: dict[str, None]
+    """The instruments to decide on at the end of this moment."""
+    active: dict[str, None]
+    """The instruments that have a position or an entry."""
+    waiting: dict[str, None]
+    """The instruments whose entries need room that others may free."""
+    postponed: dict[str, None]
+    """The instruments that wait for bars or for an answer from outside. Each decision takes them up again."""
+    timers: list[tuple[int, str]]
+    """A heap of times, each with an instrument, or with an empty name for the whole book."""
+    due: int
+    """Time of the next clock tick that the desk needs. It is `now` while something is undecided."""
 
-    def _bound(self, handlers: Iterable[Callable[..., Any]]) -> list[_Bound]:
-        """Return the handlers that are on, each with the agent whose package it is in."""
-        on = (each for each in handlers if not self._off & {each.__module__, f"{each.__module__}.{each.__name__}"})
-        return [(each, self.agents[each.__module__.split(".")[2]]) for each in on]
+    def __init__(self, book: Book, began_at: int = 0) -> None:
+        self.book, self.rates, self.bar_s = book, Rates(book), book.features.bar_s
+        parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
+        self.listed = [Holding(index, *each) for index, each in enumerate(parts)]
+        """The holdings in the book's order. Decisions follow the order of their names instead."""
+        self.holdings = {each.name: each for each in self.listed}
+        self.instruments = tuple(self.holdings)
+        for holding, listings in zip(self.listed, book.listings, strict=True):
+            holding.lead, holding.listings = self.listed[listings[0]], [self.listed[k] for k in listings]
+        self.predecessors = {each.instrument.roll_to: each for each in self.listed if each.instrument.roll_to}
+        """By future, the contract that is rolled into it."""
+        traded = list(dict.fromkeys(each.calendar for each in self.listed if each.instrument.traded))
+        self._day_calendar = traded[0] if len(traded) == 1 else None
+        self.uses_atr = bool(book.strategy.stop_atr or book.strategy.target_atr)
+        self.has_voters, self.keeps_trades, self.exits = bool(book.asked), book.keeps_trades, book.exits.in_use
+        reads_indicators = self.uses_atr or self.has_voters or self.keeps_trades or self.exits
+        self.measures_bars = bool(began_at or reads_indicators or book.risk.sizing != "fixed_fraction")
+        """A live book always does, because its settings may change."""
+        self.awaits_answers = bool(began_at) and book.strategy.is_hosted
+        """Whether the strategy answers every bar. A backtest leaves out the answers that change nothing."""
+        self.watches_losses = book.breakers.uses(["drawdown", "daily_loss", "rolling_loss"])
+        self.watches_prices = book.breakers.uses(["flash_move", "fast_move", "spread"])
+        self.events: list[Event] = []
+        """What the journal entry that is being applied has led to so far."""
+        self.closed: Sequence[Candle] = ()
+        """The bars that it has closed, if it came through `step`."""
+        self.series: Mapping[str, Published] = {}
+        """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
+        self._derived: dict[object, Any] = {}
+        self._author = f"{book.name}/desk"
 
-    def _gather(self) -> None:
-        """Collect what the scan and the clock read, after the states have been replaced or adapted."""
-        view, breakers = self.view, self.risk.state.breakers
-        self._arrays = Arrays(
-            rows=view.market.rows,
-            seen=view.market.seen,
-            settings=self.market.settings,
-            wake=self.strategy.wake,
-            ema_bars=self.strategy.ema_bars,
-            prices=view.market.prices,
-            marks=breakers.marks,
-            limits=np.array(self.risk.loss_limits, np.float64),
-            tripped=breakers.open_until,
-            exposures=view.portfolio.exposures,
-            fills_at=self.risk.fills_at,
-            ended_moment=self.risk.state.fills.ended_moment,
-            foreign=view.portfolio.foreign,
-            periods=bar_periods(self.book),
+        cash = float(book.cash)
+        self.accounts = Accounts(book.cash, balances=dict.fromkeys(self.rates.foreign.values(), Balance()))
+        self.breakers, self.approvals = Breakers(cash, cash, cash), Approvals()
+        self.now = self.seq = self.emitted = self.priced_seq = self.bars_due_at = 0
+        self.began_at, self.seen, self.live_bar, self.answers = began_at, SeenEntries(), (0, 0), Answers()
+        self.texts, self.voting, self.rollout, self.memory = Texts(), Voting(), RolloutState(), Memory()
+        self.cause, self.timers, self.due = "", [(0, "")], NEVER
+        self.changed, self.active, self.waiting, self.postponed = dict.fromkeys(self.holdings), {}, {}, {}
+        self.use_limits(book.risk)
+
+    def use_limits(self, limits: RiskSettings) -> None:
+        """Put these limits in force."""
+        self.limits = limits
+        self.exact = {name: exact(value) for name in NUMERIC_LIMITS if (value := getattr(limits, name)) is not None}
+        """Those of them that are numbers and are set, as decimals."""
+        self._derived.clear()
+
+    def derived(self, build: Callable[[Desk], T]) -> T:
+        """Return what a function builds from the settings. It is built once, and again after the limits change."""
+        if build not in self._derived:
+            self._derived[build] = build(self)
+        found: T = self._derived[build]
+        return found
+
+    # Events and time
+
+    def emit(self, kind: type[E], key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
+        """Build an event that follows from the present journal entry, and add it to `events`."""
+        self.emitted += 1
+        id, now = derived_id(cause, self._author, self.emitted), self.now
+        event = kind(
+            id=id, key=key, occurred_at=now, observed_at=now, book=self.book.name, seq=self.seq, cause=cause, **fields
         )
-        self._scan_rows, self._apply_row = Specialized(scan), Specialized(apply_one_row)
-        off = self._modules_off()
-        states = [agent.state for agent in self.agents.values()]
-        states += [part for state in states for name, part in state.parts().items() if name not in off]
-        timed = (state for state in states if isinstance(state, Timed))
-        self._timed = tuple(state for state in timed if state is not view.portfolio and state is not breakers)
-        view.changed.update(view.index_of.values())
-        gap.set_wake(self.strategy, None)
-        view.changed.clear()
-        self._update_due()
+        self.events.append(event)
+        return event
 
-    def _modules_off(self) -> list[str]:
-        """Return the names of the states whose modules are off."""
-        return sorted(path.rpartition(".")[2] for path in STATEFUL if f"quorum.agents.{path}" in self._off)
+    def publish(self, draft: E, id: str = "") -> E:
+        """Like `emit`, for a draft that has its key and its own fields."""
+        self.emitted += 1
+        id, now, name = id or derived_id(self.cause, self._author, self.emitted), self.now, self.book.name
+        event = replace(draft, id=id, occurred_at=now, observed_at=now, book=name, seq=self.seq, cause=self.cause)
+        self.events.append(event)
+        return event
 
-    # Journal entries
+    def refuse(self, text: str, severity: str = "warning") -> None:
+        """Emit the alert that the present journal entry has no effect."""
+        text = text[:MAX_NOTE_CHARS]
+        self.emit(AlertRaised, self.book.name, self.cause, severity=severity, text=text, refuses=self.cause)
 
-    def apply(self, event: Event) -> list[Event]:
-        """Apply a journal event and return all events that follow from it, in the order in which they were emitted.
+    def alert(self, severity: str, text: str, key: str = "") -> None:
+        """Emit an alert about an instrument, or about the book."""
+        self.emit(AlertRaised, key or self.book.name, self.cause, severity=severity, text=text[:MAX_NOTE_CHARS])
 
-        Duplicates are ignored. Raises StoppedError if an agent fails. The state is then unusable, and the host must
-        stop the book rather than skip the event.
+    def touch(self, holding: Holding) -> None:
+        """Decide on an instrument again at the end of this moment."""
+        self.changed[holding.name], self.due = None, self.now
+
+    def touch_all(self) -> None:
+        """Decide on every instrument again at the end of this moment."""
+        self.changed, self.due = dict.fromkeys(self.holdings), self.now
+
+    def touch_waiting(self) -> None:
+        """Decide again on the instruments that wait for room."""
+        if self.waiting:
+            self.changed, self.waiting, self.due = self.changed | self.waiting, {}, self.now
+
+    def touch_postponed(self) -> None:
+        """Decide again on the instruments that wait for an answer."""
+        if self.postponed:
+            self.changed, self.postponed, self.due = self.changed | self.postponed, {}, self.now
+
+    def wake(self, at: int, holding: Holding | None = None) -> None:
+        """Ask for a clock tick at a later time. Every decision on an instrument states its deadlines again."""
+        if at < (holding.wake_at if holding else NEVER):
+            heappush(self.timers, (at, holding.name if holding else ""))
+            self.due = min(self.due, at)
+            if holding:
+                holding.wake_at = at
+
+    def ring_timers(self) -> None:
+        """Decide again on the instruments whose deadlines have come."""
+        while self.timers and self.timers[0][0] <= self.now:
+            if holding := self.holdings.get(heappop(self.timers)[1]):
+                holding.wake_at = NEVER
+                self.touch(holding)
+
+    def day_end(self) -> int:
+        """Return when the day of the daily limits ends: at the close if all markets share it, else at midnight UTC."""
+        calendar = self._day_calendar
+        return calendar.next_close(self.now) if calendar else (self.now // NS_PER_DAY + 1) * NS_PER_DAY
+
+    def constrained(self, holding: Holding, *actions: str) -> str:
+        """Return the name of a constraint that has one of these actions on an instrument, or an empty string.
+
+        A breaker that closes or asks covers every listing of a symbol, so that routing is no way around it.
         """
-        kind = type(event)
-        if kind in MARKET_EVENTS:
-            return self.apply_row(Frame.of_events([event], self.view.instruments), 0, event.seq)
-        if not self._seen.add(event):
-            return []
-        if kind in _FROM_FEEDS:
-            self._keep_ids_apart(event)
-        gate = self._gates.get(kind)
-        instead = gate(self.risk, event) if gate else None
-        return self.follow(event, _call(self._routes.get(kind, ()), event) if instead is None else instead)
+        if self.breakers.constraints or holding.constraints:
+            for name, constraint in (self.breakers.constraints | holding.constraints).items():
+                if constraint.action in actions:
+                    return name
+        for other in holding.listings:
+            if other is not holding:
+                for name, constraint in other.constraints.items():
+                    if constraint.source == "breaker" and constraint.action != "stop" and constraint.action in actions:
+                        return name
+        return ""
 
-    def handle(self, event: Event) -> list[Event]:
-        """Pass an event to every handler of its type, and return their answers."""
-        return _call(self._routes.get(type(event), ()), event)
+    # Values, in the book's currency and at the last prices
 
-    def follow(self, entry: Event, answers: Sequence[Event], before: Iterable[Event] = ()) -> list[Event]:
-        """Dispatch the answers to a journal entry, run the pipeline's `LAST` steps, and return every event emitted.
+    def pair_prices(self) -> dict[int, float]:
+        """Return the last prices of the pairs that convert currencies, by their index."""
+        return {index: self.listed[index].market.price for index in self.rates.converted_by}
 
-        `before` are events of the same entry that have been dispatched already. They come first in the result.
-        """
-        emitted = [*before]
-        if answers:
-            self._dispatch(answers, emitted)
-        if self.view.changed:
-            while answers := _call(self._last, entry, until_answered=True):
-                self._dispatch(answers, emitted)
-            self.view.changed.clear()
-        if emitted:
-            for answered in filter(None, self._answered):
-                answered.clear()
-            if type(entry) in _FROM_FEEDS:
-                self._remember_cause(entry)
-        self._update_due()
-        return emitted
+    def rate(self, holding: Holding) -> Decimal:
+        """Return what a unit of an instrument's currency is worth; 0 if that is not known yet."""
+        return self.rates.at(holding.index, self.pair_prices()) if holding.index in self.rates.foreign else ONE
 
-    def _dispatch(self, answers: Sequence[Event], emitted: list[Event], depth: int = 0) -> None:
-        """Dispatch each answer, and everything that follows from it, before the next answer to the same event.
+    def unit(self, holding: Holding, price: Decimal) -> Decimal:
+        """Return the notional of one unit at a price."""
+        unit = price * holding.instrument.multiplier
+        return _UNIT.multiply(unit, self.rate(holding)) if holding.index in self.rates.foreign else unit
 
-        If one event leads to two proposals, the second is therefore sized after the first has been approved.
-        """
-        if depth > MAX_DEPTH:
-            raise StoppedError("desk", emitted[0].cause, emitted[0].seq, "agents answer each other for ever")
-        for event in answers:
-            emitted.append(event)
-            if (handlers := self._routes.get(type(event))) and (more := _call(handlers, event)):
-                self._dispatch(more, emitted, depth + 1)
+    def value(self, holding: Holding) -> Decimal:
+        """Return the signed notional of a position."""
+        value = holding.position.quantity * holding.instrument.multiplier * exact(holding.market.price)
+        return converted(value, self.rate(holding)) if holding.index in self.rates.foreign else value
 
-    def _remember_cause(self, entry: Event) -> None:
-        self._causes[entry.id] = None
-        if len(self._causes) > MAX_CAUSES:
-            del self._causes[next(iter(self._causes))]
+    def cash(self) -> Decimal:
+        """Return the cash in all currencies."""
+        if not self.accounts.balances:
+            return self.accounts.cash
+        foreign = {currency: balance.cash for currency, balance in self.accounts.balances.items()}
+        return self.accounts.cash + self.rates.worth(foreign, self.pair_prices())
 
-    def _keep_ids_apart(self, entry: Event) -> None:
-        """Keep derived ids unique when a feed repeats an id, by numbering the answers from a higher start.
+    def equity(self) -> Decimal:
+        """Return cash plus all positions."""
+        equity = self.cash()
+        for name in self.active:
+            equity += self.value(self.holdings[name])
+        return equity
 
-        An answer's id is derived from its cause's. A feed may send a tick twice, and a post may copy an article's id.
-        """
-        if entry.id in self._causes:
-            for answered in self._answered:
-                answered[entry.id] = entry.seq << 32
-
-    def _update_due(self) -> None:
-        due, breakers = min(map(_DUE, self._timed)), self.risk.state.breakers
-        if (runner := self.strategy.runner) and runner.due < due:
-            due = runner.due + self.view.has_ticked(runner.due)  # a replay's first tick comes before its first bars
-        first, mark_at = due if due < breakers.due else breakers.due, self.portfolio.state.due  # noqa: FURB136 - `min` is slow
-        self.dispatch_due = first if breakers.day_at == NEVER else due
-        self.due = first if first < mark_at else mark_at  # noqa: FURB136
-
-    # Market data, in frames
-
-    def skips_marks_in(self, frame: Frame) -> bool:
-        """Return whether a scan of this frame may handle marks. It cannot wait for the bars of a feed."""
-        is_live = (frame.kind == BAR) & (frame.occurred_at != frame.observed_at)
-        was_live = map(self.view.has_live_bars, self.view.index_of.values())
-        return self.can_skip_marks and not (is_live.any() or any(was_live))
-
-    def scan(
-        self, frame: Frame, lo: int, hi: int, until: int = NEVER, watch: Watch | None = None, *, marks: bool = False
-    ) -> int:
-        """Apply rows from `lo` on until an agent has to answer one. Return its index, or `hi` if there is none.
-
-        The state is the same, bit for bit, as if each row had been dispatched on its own. The returned row is not
-        applied. The scan also stops at a row observed at `until` or later, and at one that a venue has to `watch`.
-
-        A host that journals the clock itself may set `marks`, if `skips_marks_in`. The scan then handles the ticks that
-        only mark equity, or start a day with that mark, so `until` must not be later than just after `dispatch_due`.
-        `mark_ticks` lists them, and the host must call `mark` before the next scan. A scan also stops before a tick
-        that it cannot handle. `due` is then earlier than the returned row.
-        """
-        watch = self._every_row if self._has_market_handlers else watch or self._no_venue
-        mark_at, day_at = (self.portfolio.state.due, self.risk.state.breakers.day_at) if marks else (NEVER, NEVER)
-        timers = mark_at, self.portfolio.every, day_at
-        strategy, managed = self.strategy, self.strategy.state.exits
-        runner = None if strategy.state.rule.has_failed else strategy.runner
-        stop_at = min(runner.next_row(frame, lo), runner.last_in_time(lo)) if runner else hi
-        if managed.positions:
-            stop_at = min(stop_at, self._reach.next_row(frame, lo, managed.levels))
-        if self._has_windows:
-            end = lo + int(frame.observed_at[lo:hi].searchsorted(until))  # rows beyond it would be measured in vain
-            stop_at = rolling.next_row(self.risk, frame, lo, min(end, stop_at))
-        cash, span = self.portfolio.state.cash_float, (lo, hi, until, stop_at)
-        stop, noted, self.is_touched = self._scan_rows.call(
-            frame.columns, self._arrays, cash, watch, span, timers, self._buffer
-        )
-        self._note_rows(frame, lo, stop)
-        if runner:
-            self._advance(runner, stop)
-        if self._has_windows:
-            rolling.pass_rows(self.risk, frame, lo, stop)
-        self.mark_ticks = self._buffered_ticks(noted) if noted else self._no_ticks
-        if noted and self.mark_ticks.times[-1] >= day_at:
-            board.begin_day(self.risk, self.mark_ticks.times[-1])
-        return stop
-
-    def _note_rows(self, frame: Frame, lo: int, hi: int) -> None:
-        self.market.note_rows(frame, lo, hi)
-        if self.voting.measured:
-            self.voting.note_rows(frame, lo, hi)
-
-    def _advance(self, runner: RuleRunner, row: int) -> None:
-        due = runner.due
-        runner.advance(row)
-        if runner.due != due:
-            self._update_due()
-
-    def _buffered_ticks(self, count: int) -> MarkTicks:
-        """Return the first `count` ticks of the last scan."""
-        rows, times = self._buffer.ticks[:count].T.tolist()
-        return MarkTicks(rows, times, self._buffer.prices[:count].copy())
-
-    def mark(self, seqs: list[int]) -> MarkedSpan:
-        """Apply the ticks that the last scan noted, at least one. `seqs` are their positions in the journal."""
-        _, times, prices = self.mark_ticks
-        span = MarkedSpan(self.portfolio.mark(times[-1]), times, seqs, prices)
-        self._seen.add_skipped(span)
-        self._update_due()
-        return span
-
-    def apply_frame(self, frame: Frame, seq: int) -> Iterator[Event]:
-        """Apply a whole frame, whose first row is journal entry `seq`, and yield all events that follow, row by row."""
-        lo, hi = 0, len(frame)
-        while lo < hi:
-            stop = self.scan(frame, lo, hi)
-            if stop < hi:
-                yield from self.apply_row(frame, stop, seq + stop)
-            lo = stop + 1
-
-    def apply_row(self, frame: Frame, row: int, seq: int) -> list[Event]:
-        """Apply one row, which is journal entry `seq`, and return all events that follow from it.
-
-        Strategy and breakers are both called before any answer is dispatched, so risk already knows of a breaker that
-        trips here. Positions that are still wanted after that are managed last.
-        """
-        strategy = self.strategy
-        # Update prices, indicators, the rule and the rolling windows. Each says whether the row needs an answer.
-        self._note_rows(frame, row, row + 1)
-        bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.state.cash_float, row)
-        by_rule = False
-        if strategy.runner and not strategy.state.rule.has_failed:
-            by_rule = strategy.runner.next_row(frame, row) == row
-            self._advance(strategy.runner, row + 1)
-        trips = self._has_windows and rolling.advance(self.risk, frame, row, row + 1)
-        if not (bits or by_rule or trips or self._has_market_handlers or self._reaches(frame, row)):
-            return []
-        event, k = frame.event(row, self.book.name, seq), frame.instrument.item(row)
-        self._keep_ids_apart(event)
-        emitted: list[Event] = []
-        if answers := self._call_strategy_and_breakers(event, k, bits, equity, by_rule=by_rule, trips=trips):
-            self._dispatch(answers, emitted)
-        moves = _call([(exits.on_price, strategy)], event) if self._reaches(frame, row) else ()
-        return self.follow(event, moves, emitted)
-
-    def _call_strategy_and_breakers(
-        self, event: Event, k: int, bits: int, equity: float, *, by_rule: bool, trips: bool
-    ) -> list[Event]:
-        """Return the answers to a row of the `k`-th instrument. `bits` and `equity` come from `apply_one_row`.
-
-        `by_rule` says that the book's own rule answers the row, and `trips` that it breaks a rolling window's limit.
-        """
-        strategy, risk, agent = self.strategy, self.risk, self.strategy.name
-        try:
-            answers = rule.answer(strategy, event) if by_rule else []
-            if bits & WAKES_STRATEGY and strategy.successors and (ended := rolls.on_bar(strategy, k, event)):
-                answers += ended
-            elif bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
-                answers += gap.on_bar(strategy, k, event)
-                if strategy.portfolio:
-                    weights.on_bar(strategy, k, event)
-            agent = risk.name
-            if bits & ~WAKES_STRATEGY:
-                answers += losses.on_row(risk, k, event, bits, equity)
-            if trips:
-                answers += rolling.on_row(risk, event)
-        except Exception as error:
-            raise _stopped(agent, event, error) from error
-        return answers + self.handle(event) if self._has_market_handlers else answers
-
-    def _reaches(self, frame: Frame, row: int) -> bool:
-        """Return whether a row's price calls for something to be done with an open position."""
-        managed = self.strategy.state.exits
-        return bool(managed.positions) and self._reach.next_row(frame, row, managed.levels) == row
+    def fee(self, holding: Holding, side: int) -> Decimal:
+        """Return what a purchase (1) or a sale (-1) at the market is expected to pay per unit of notional."""
+        return exact(self.book.venue.at(holding.name).in_bps(holding.instrument, holding.market.price, side)) / 10_000
 
     # Snapshots
 
     def snapshot(self) -> bytes:
         """Encode the whole state. Equal states encode to equal bytes."""
-        agents = {name: agent.snapshot() for name, agent in self.agents.items()}
-        seen, instruments = self._seen.newest(), self.view.instruments
-        return msgspec.msgpack.encode(Saved(agents, seen, list(self._causes), self._modules_off(), instruments))
+        parts = {"": self, **self.holdings}
+        return pack(
+            {key: {name: getattr(part, name) for name in type(part).__annotations__} for key, part in parts.items()}
+        )
 
     def restore(self, data: bytes) -> None:
-        """Restore a snapshot. The book may have had other instruments or other settings when it was taken."""
-        saved = msgspec.msgpack.decode(data, type=Saved)
-        reindex, off = Reindex(saved.instruments, self.view.instruments), {*saved.modules_off, *self._modules_off()}
-        for name, agent in self.agents.items():
-            agent.restore(saved.agents[name], reindex, off)
-        self._seen.restore(saved.seen)
-        self._causes = dict.fromkeys(saved.causes)
-        self._gather()
-
-    def adapt(self, before: Book) -> None:
-        """Adjust a state that was saved under the settings `before` to the current settings."""
-        for adapt, agent in self._bound(ADAPT):
-            adapt(agent, before)
-        self._gather()
+        """Continue from a snapshot. If that was taken under other settings, `settings.continued` does the rest."""
+        for key, saved in unpack(data, dict[str, dict[str, msgspec.Raw]]).items():
+            if part := self.holdings.get(key) if key else self:
+                for name, raw in saved.items():
+                    setattr(part, name, unpack(raw, _state_types()[name]))
+        changes = permitted(self.book.risk, self.breakers.changed_limits)
+        self.use_limits(limits_with(self.book.risk, changes) if changes else self.book.risk)
 
 
-def _call(handlers: Iterable[_Bound], event: Event, *, until_answered: bool = False) -> list[Event]:
-    answers: list[Event] = []
-    for handler, agent in handlers:
-        try:
-            emitted = handler(agent, event)
-            if emitted:
-                answers += emitted
-                if until_answered and answers:
-                    break
-        except Exception as error:
-            raise _stopped(agent.name, event, error) from error
-    return answers
-
-
-def _is_turn(answer: Event, instrument: str) -> bool:
-    return type(answer) is PositionWanted and answer.instrument == instrument
-
-
-def _stopped(agent: str, event: Event, error: Exception) -> StoppedError:
-    return StoppedError(agent, f"{type(event).__name__} {event.id}", event.seq, f"{type(error).__name__}: {error}")
+@cache
+def _state_types() -> dict[str, Any]:
+    return get_type_hints(Desk) | get_type_hints(Holding)

@@ -187,7 +187,7 @@ def engine_of(book: Book, log: Orders) -> Engine:
 
 def _screening(book: Book) -> AbstractContextManager[object]:
     """Let instructions to models pass in the books that show what the checks add. No setting can do that."""
-    return patch("quorum.agents.market.ingestion.FLAGGED_FROM", inf) if book.text.review_min == 0 else nullcontext()
+    return patch("quorum.agents.ingestion.texts.FLAGGED_FROM", inf) if book.text.review_min == 0 else nullcontext()
 
 
 def replayed(book: Book, days: Days, planted: Sequence[Event], saved: bytes = b"") -> Orders:

@@ -14,7 +14,7 @@ from hashlib import sha256
 
 import numpy as np
 
-from quorum.agents.voting.prompt import instruction_of
+from quorum.agents.consensus.prompt import instruction_of
 from quorum.connectors.models.prompts import render
 from quorum.research.recall.measure import Conclusion, conclude, measure
 from quorum.research.recall.question_variants import Design, History, close_of, plan_of, utc

@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Published
+from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import Runtime
-from quorum.agents.series.loading import require_series
 from quorum.agents.series.quoted import QUOTED
+from quorum.agents.settings import started
 from quorum.archive.reader.archive import Archive, archived_inputs
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.ports import Exchange, Gateway, Predictor
+from quorum.replay.ports import Exchange, Gateway, Strategy
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -31,8 +31,7 @@ from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.market import DEPTH_IMBALANCE
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
-from quorum.strategies.model import predictor_of
-from quorum.strategies.runtime import REPLAY
+from quorum.strategies.host.host import Host
 
 if TYPE_CHECKING:
     from quorum.replay.warm_up import Past
@@ -88,22 +87,22 @@ class Backtest(Engine):
         venue: Exchange | None = None,
         sink: Log | None = None,
         *,
-        runtime: Runtime = REPLAY,
-        predictor: Callable[[Book], Predictor | None] = predictor_of,
+        host: Callable[[Desk], Strategy] = Host,
     ) -> None:
         """Build the desk and warm it up. Raises QuorumError if the book's code or the earlier data is unusable.
 
         By default no voter is asked, the venue is simulated as the book describes it, and events are only counted.
-        `runtime` runs the book's files, and `predictor` returns what answers for its `@model`.
+        `host` returns what states the targets; by default it runs the book's files.
         """
-        desk, model = Desk(book, runtime), predictor(book)
-        self.warmed = data.past.warm(desk, model) if data.past else False
+        desk = started(book)
+        strategy = host(desk)
+        self.warmed = data.past.warm(desk, strategy) if data.past else False
         """Whether the earlier data sufficed to warm the indicators."""
         self.earlier_texts = data.past.vet_texts(desk) if data.past else []
         """Texts from before the start, each followed by the decisions on it. They are not logged."""
         verdicts = ReplayGateway(book, RecordedVerdicts(), {}) if verdicts is None else verdicts
         venue = SimulatedExchange(book) if venue is None else venue
-        super().__init__(desk, venue, verdicts, NoLog() if sink is None else sink, model)
+        super().__init__(desk, strategy, venue, verdicts, NoLog() if sink is None else sink)
         self._data = data
         self._published: dict[str, Published] = {}
         if data.passages and book.retrieves:
@@ -120,16 +119,14 @@ class Backtest(Engine):
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
-        reader = self.desk.strategy.runner or getattr(self._predictor, "features", None)
-        names = (*self.desk.voting.chart.series, *dict(reader.graph.series if reader else ()))
+        reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
+        names = (*self.desk.derived(Chart).series, *(reader.inputs.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
-        for n, frame in enumerate(frames):
+        for frame in frames:
             if unquoted and QUOTE in frame.kind:
                 has_depth = frame.depth is not None and any(frame.depth)
                 unquoted = [name for name in unquoted if name == DEPTH_IMBALANCE and not has_depth]
-            if n == 0 and reader and reader.graph.series:
-                require_series(reader.graph, frame)
-            for name in self.desk.voting.chart.series:
+            for name in names:
                 if name not in frame.series and name not in QUOTED:
                     raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
             self._published = {name: frame.series[name] for name in names if name in frame.series}

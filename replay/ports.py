@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import Protocol
 
 from quorum.agents.common.frame import Frame
-from quorum.agents.scan.layout import Watch
+from quorum.agents.desk import Holding
+from quorum.agents.state.trading import Candle
+from quorum.replay.exchange.watch import Watch
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
@@ -21,14 +23,16 @@ class Gateway(Protocol):
         """Return the verdict, stamped with the time at which it is observed."""
 
 
-class Predictor(Protocol):
-    """Answers for a book whose rule is a `@model`. An answer depends only on the market data up to its bar."""
+class Strategy(Protocol):
+    """States a book's targets, and answers for its risk file. See `strategies.host.host.Host`."""
 
-    def answers(self, frame: Frame, coming: Iterable[Event], /) -> Iterable[Event]:
-        """Return the answers to the next frame, each stamped with the time at which it is observed.
+    due: int
 
-        The desk has yet to meet the events that are `coming`. They include the frame's corporate actions.
-        """
+    def answer(self, closed: list[tuple[Holding, Candle]], now: int, journal: Callable[[Event], None], /) -> None:
+        """Take the bars of a moment, or none at `due`, and pass any targets to `journal`."""
+
+    def follow(self, entry: Event, events: Sequence[Event], /) -> Iterable[Event]:
+        """Take a journal entry other than market data, and the desk's events. Return the inputs to journal next."""
 
     def snapshot(self) -> bytes:
         """Return the encoded state."""

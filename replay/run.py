@@ -41,7 +41,6 @@ from quorum.schemas.events.operations import failure_of
 from quorum.storage.log import DecisionLog, NoLog, open_log
 from quorum.storage.rundir import BOOK, LOG, RunDir, new_run
 from quorum.storage.trial_log import record_trials
-from quorum.strategies.model import predictor_of
 
 
 class Run:
@@ -131,7 +130,6 @@ class Run:
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
         began = self._clock_s()
         settings, source, past = self.settings, self._source, self._past
-        predictor = predictor_of(self.book)  # may fail, so before writing
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
         tally = Tally(RunDir(out, is_trusted=True), self.book)
@@ -141,7 +139,7 @@ class Run:
             log.follow = tally.follow
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
         data = Data.streamed(self.book, source, past, settings.passages)
-        engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
+        engine = self.engine = Backtest(self.book, data, gateway, sink=log)
         engine.stop = self._stopped.is_set()
 
         def show() -> None:
@@ -166,7 +164,7 @@ class Run:
             if log.started_at is None:
                 raise ArchiveError(f"{settings.out}: {NO_EVENT}")
             summary = unlogged(
-                self.book, log, tally.watch, prices.prices(), engine.now, float(engine.desk.view.equity()), facts
+                self.book, log, tally.watch, prices.prices(), engine.now, float(engine.desk.equity()), facts
             )
             write_summary(summary, out)
             return summary

@@ -12,29 +12,26 @@ from itertools import compress
 
 import numpy as np
 
-from quorum.agents.common.actions import delisting_times
 from quorum.agents.common.calendar import clocks
 from quorum.agents.common.frame import Floats
-from quorum.agents.common.indicators import REGIME_BARS, learn
-from quorum.agents.common.records import BARS, PRICE
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.consensus import chart
+from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk
-from quorum.agents.series.bars import CLOSE, HIGH
+from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
+from quorum.agents.ingestion.texts import vet
 from quorum.agents.series.evaluate import Evaluate
 from quorum.agents.series.graph import Graph
-from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule
-from quorum.agents.state.market import bars_needed
-from quorum.agents.voting import questions
+from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm
+from quorum.agents.state.trading import Candle
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.archive.reader.corporate_actions import confirmed
 from quorum.archive.reader.files import Place
-from quorum.replay.ports import Predictor
+from quorum.replay.ports import Strategy
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.storage.replay_inputs import WarmUp
 from quorum.storage.warm_up_events import bar_tables
 
@@ -76,32 +73,19 @@ class Past:
             values.update(encode(text))
         return sha256(times.digest() + values.digest()).hexdigest()
 
-    def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
-        """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
-        from quorum.strategies.compile import Compiled  # noqa: PLC0415 - most replays have no past
-        from quorum.strategies.model.predictor import BatchPredictor  # noqa: PLC0415
-
-        book, market, periods = desk.book, desk.market, desk.book.features
+    def warm(self, desk: Desk, strategy: Strategy) -> bool:
+        """Warm the indicators of a new desk and its strategy. Return whether the data sufficed. Raises QuorumError."""
+        book, periods = desk.book, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
-        for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
-            if len(bars):
-                learn(market.state.rows, k, bars[:, HIGH : CLOSE + 1].copy(), market.settings)
-        if wanted := desk.voting.chart.bars_wanted:
-            for k, bars in enumerate(self._latest(periods.bar_s, max(longest, wanted // SETTLED))[1]):
-                desk.voting.chart.learn(k, bars[-wanted:])
-        needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
-        is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
-        listed = self._members & (delisting_times(self._actions, tuple(desk.view.instruments)) == NEVER)
-        if runner := desk.strategy.runner:
-            values, forming = self.state_of(runner.graph, Compiled(without_rule(runner.graph)))
-            runner.restart(values, forming)
-            is_enough &= is_warm(runner.graph, values, listed)
-        if isinstance(predictor, BatchPredictor):
-            features = predictor.features
-            features.values, features.forming = self.state_of(features.graph, features.evaluate)
-            is_enough &= is_warm(features.graph, features.values, listed)
-        return is_enough
+        for holding, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
+            learn(desk, holding.market, _candles(bars, periods.bar_s))
+        if wanted := desk.derived(Chart).bars_wanted:
+            _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
+            for holding, bars in zip(desk.listed, tables, strict=False):
+                chart.learn(desk, holding, _candles(bars[-wanted:], periods.bar_s))
+        needed = max(bars_needed(book), periods.ema_slow if book.asked else 0)
+        return all(each.market.bars >= needed for each in compress(desk.listed, self._members))
 
     def state_of(self, graph: Graph, evaluate: Evaluate) -> tuple[Floats, Floats]:
         """Return the values and forming bars of a rule's or a model's graph at the start. Raises ArchiveError."""
@@ -127,19 +111,10 @@ class Past:
         events: list[Event] = []
         if not (texts := self._texts(desk.book)):
             return events
-        prices = desk.market.state.rows[:, PRICE]
-        before = prices.copy()
-        for k, bars in enumerate(self._latest(desk.book.features.bar_s, REGIME_BARS)[1]):
-            prices[k] = bars[-1, CLOSE] if len(bars) else 0.0
         for text in texts:
-            events += text, *(decisions := desk.handle(text))
-            for decision in decisions:
-                if isinstance(decision, NewsVetted):
-                    desk.market.on_news_vetted(decision)
-                    questions.include(desk.voting, decision)
-                elif isinstance(decision, NewsDiscarded):
-                    questions.on_news_discarded(desk.voting, decision)
-        prices[:] = before  # no order may rest on a price from before the start
+            desk.now, desk.cause, desk.events = text.observed_at, text.id, []
+            vet(desk, text)
+            events += text, *desk.events
         return events
 
     def _texts(self, book: Book) -> list[Event]:
@@ -178,3 +153,7 @@ class Past:
             )
         except NoMarketDataError:
             return None
+
+
+def _candles(bars: Floats, bar_s: int) -> list[Candle]:
+    return [Candle(int(start), int(start) + bar_s, *values) for *values, start in bars[:, :6].tolist()]

@@ -25,6 +25,7 @@ from quorum.schemas.events import (
     placements,
     predictions,
     rollout,
+    targets,
     texts,
     trades,
     verdicts,
@@ -34,6 +35,7 @@ from quorum.schemas.events import (
 Role = Literal[
     "sequencer",
     "desk",
+    "strategy",
     "gateway",
     "executor",
     "archiver",
@@ -204,6 +206,13 @@ TOPICS: tuple[Topic, ...] = (
         partitions=4,
         is_input=True,
     ),
+    Topic(
+        name="targets",
+        events=(targets.TargetsStated, targets.StrategyFailed, targets.EntryChecked, targets.HaltRequested),
+        written_by=("strategy",),
+        read_by=("sequencer", "strategy"),
+        is_input=True,
+    ),
     _FILLS,
     msgspec.structs.replace(_FILLS, name="paper-fills", written_by=("executor",), read_by=("sequencer", "executor")),
     Topic(
@@ -291,6 +300,7 @@ TOPICS: tuple[Topic, ...] = (
             decisions.BreakerReset,
             decisions.ConfirmationRequested,
             decisions.ScheduleEnded,
+            targets.CheckRequested,
             weights.PortfolioScaled,
             trades.TradesRecalled,
             lessons.TradesReviewed,

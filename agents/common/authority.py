@@ -5,7 +5,8 @@ The log keeps each signature as proof of who gave the command.
 
 from __future__ import annotations
 
-from quorum.agents.common.snapshot import State
+import msgspec
+
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Command, TradeConfirmed, TradeDeclined
@@ -23,7 +24,7 @@ def is_old(command: Command) -> bool:
     return abs(command.observed_at - command.occurred_at) > MAX_DELAY_S * NS_PER_S
 
 
-class Authority(State, kw_only=True):
+class Authority(msgspec.Struct, kw_only=True, dict=True):
     """Checks commands before all agents, which never see one that it refuses."""
 
     followed: dict[str, int] = {}

@@ -6,9 +6,9 @@ this for every agent.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
-from itertools import chain
+from itertools import chain, repeat
 from typing import Literal, NamedTuple, cast
 
 import numpy as np
@@ -21,6 +21,9 @@ Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
 Depths = npt.NDArray[np.object_]
 """The `depth` of each row's quote, as the bytes of its floats; empty for other rows."""
+
+Row = tuple[int, int, int, int, int, list[float], str, bytes]
+"""One market event of a `Frame`: kind, instrument, number, occurred_at, observed_at, values, id and depth."""
 
 BAR, TRADE, QUOTE = 0, 1, 2
 """Kinds of rows."""
@@ -150,6 +153,11 @@ class Frame:
         rest = self.values[lo:hi], self.ids[lo:hi], self.series, None if self.depth is None else self.depth[lo:hi]
         return Frame(self.instruments, kind, instrument, number, occurred_at, observed_at, *rest)
 
+    def rows(self, lo: int = 0, hi: int | None = None) -> Iterator[Row]:
+        """Return rows [lo, hi) as Python values."""
+        ids, depth = self.ids[lo:hi] or repeat(""), repeat(b"") if self.depth is None else self.depth[lo:hi]
+        return zip(*[column[lo:hi].tolist() for column in self.columns], ids, depth, strict=False)
+
     def depth_of(self, row: int) -> tuple[float, ...]:
         """Return the `depth` of the quote in row `row`."""
         return () if self.depth is None else tuple(np.frombuffer(self.depth[row]).tolist())
@@ -239,6 +247,15 @@ class Frame:
             tuple(ids) if any(ids) else (),
             depth=depth,
         )
+
+
+def row_of(event: Event, instrument: int) -> Row:
+    """Return a market event as a row, given the index of its instrument."""
+    kind, values = _row(event)
+    number, is_derived = _number(event, kind, values)
+    id = "" if is_derived else event.id
+    depth = np.array(event.depth, np.float64).tobytes() if type(event) is QuoteTicked and event.depth else b""
+    return kind, instrument, number, event.occurred_at, event.observed_at, [*map(float, values)], id, depth
 
 
 def _row(event: Event) -> tuple[int, tuple[float, ...]]:

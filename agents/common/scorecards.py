@@ -12,6 +12,7 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored, Timeframe
 from quorum.schemas.fields import Regime
 
+REGIMES: tuple[Regime, ...] = get_args(Regime)
 TIMEFRAMES: tuple[Timeframe, ...] = get_args(Timeframe)
 _BOUNDS_MIN = 5, 15, 30, 60, 240, 1440, 10_080
 FIRST_MONDAY_NS = 4 * NS_PER_DAY

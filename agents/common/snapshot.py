@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, ClassVar, Protocol, Self, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 import numpy as np
-from msgspec.structs import asdict
 
 NEVER = 2**63 - 1
 """A time that is never reached."""
@@ -27,7 +26,6 @@ def _from_wire(kind: type, value: Any) -> object:  # noqa: ANN401 # any value th
 
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=_to_wire, decimal_format="string")
-R = TypeVar("R", bound=msgspec.Struct)
 K = TypeVar("K")
 T = TypeVar("T")
 
@@ -41,12 +39,12 @@ class Indexed(Protocol):
 Placed = TypeVar("Placed", bound=Indexed)
 
 
-def pack(state: msgspec.Struct) -> bytes:
+def pack(state: object) -> bytes:
     """Encode a state record. Maps keep their order, which is part of the state."""
     return _encoder.encode(state)
 
 
-def unpack(data: bytes, kind: type[R]) -> R:
+def unpack(data: bytes | msgspec.Raw, kind: type[T]) -> T:
     """Decode the output of `pack`."""
     return msgspec.msgpack.Decoder(kind, dec_hook=_from_wire).decode(data)
 
@@ -81,30 +79,7 @@ class Reindex:
         return moved
 
 
-class State(msgspec.Struct, kw_only=True, dict=True):
-    """What an agent, or one of its modules, remembers.
-
-    A cached property is an index over the fields. It is no part of a snapshot.
-    """
-
-    by_instrument: ClassVar[tuple[str, ...]] = ()
-    """Fields with one value or row per instrument, in the book's order."""
-
-    def parts(self) -> dict[str, State]:
-        """Return the states of the modules, by the name of their field."""
-        return {name: value for name, value in asdict(self).items() if isinstance(value, State)}
-
-    def move(self, fresh: Self, reindex: Reindex) -> None:
-        """Put a saved state into the current order of instruments. A new instrument gets its values from `fresh`."""
-        for name in self.by_instrument:
-            value = getattr(self, name)
-            arranged = reindex.rows if isinstance(value, np.ndarray) else reindex.items
-            setattr(self, name, arranged(value, getattr(fresh, name).copy()))
-        for name, part in self.parts().items():
-            part.move(getattr(fresh, name), reindex)
-
-
-class Timed(State, kw_only=True):
+class Timed(msgspec.Struct, kw_only=True):
     """A state that waits for the clock."""
 
     due: int = NEVER

@@ -6,17 +6,15 @@ prove it wrong.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.memory.agent import Memory
+from quorum.agents.desk import Desk
 from quorum.agents.memory.conditions import case_of
+from quorum.agents.memory.recall import history_of
 from quorum.agents.memory.search import Case, search
 from quorum.agents.memory.status import Lesson
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import name_of
-from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.lessons import (
     Ending,
     LessonApplied,
@@ -25,150 +23,138 @@ from quorum.schemas.events.lessons import (
     LessonEnded,
     LessonProposed,
     LossesSearched,
-    ReviewRequested,
     TradesReviewed,
 )
-from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.fields import LATEST_NS
 
 NEW_TRADES_PCT = 10
 """Share of the trades that must be new for another search. Each search is another chance for a false lesson."""
 
 
-def adapt(memory: Memory, before: Book) -> None:
+def adapt(desk: Desk, before: Book) -> None:
     """Allow a search at once under new settings, and cancel a review that they no longer call for."""
-    if before.lessons != memory.book.lessons:
-        memory.state.lessons.missing = 0
-    if not memory.book.lessons.learn or before.lessons.every_hours != memory.book.lessons.every_hours:
-        memory.state.lessons.review_at = NEVER
-        _reset_due(memory)
+    if before.lessons != desk.book.lessons:
+        desk.memory.lessons.missing = 0
+    if not desk.book.lessons.learn or before.lessons.every_hours != desk.book.lessons.every_hours:
+        desk.memory.lessons.review_at = NEVER
+        _reset_due(desk)
+    for key in () if desk.book.lessons.learn else list(desk.memory.lessons.lessons):
+        _end(desk, key, "turned off")
 
 
-def cases(memory: Memory) -> list[Case]:
+def cases(desk: Desk) -> list[Case]:
     """Return the trades that a search reads, oldest first."""
-    closed = memory.state.history
-    return [case_of(closed[index]) for index in range(len(closed))[-memory.book.lessons.window_trades :]]
+    closed = history_of(desk)
+    return [case_of(closed[index]) for index in range(len(closed))[-desk.book.lessons.window_trades :]]
 
 
 # Reviews
 
 
-def on_trade_closed(memory: Memory, event: TradeClosed) -> tuple[Event, ...]:
+def schedule_review(desk: Desk) -> None:
     """Schedule a review for the end of the current interval."""
-    state = memory.state.lessons
-    if not memory.book.lessons.learn:
-        return ()
+    state = desk.memory.lessons
+    if not desk.book.lessons.learn:
+        return
     state.missing = max(0, state.missing - 1)
-    if memory.book.lessons.every_hours and state.review_at == NEVER:
-        every = memory.book.lessons.every_hours * 60 * NS_PER_MIN
-        state.review_at = (event.observed_at // every + 1) * every
-        _reset_due(memory)
-    return ()
+    if desk.book.lessons.every_hours and state.review_at == NEVER:
+        every = desk.book.lessons.every_hours * 60 * NS_PER_MIN
+        state.review_at = (desk.now // every + 1) * every
+        _reset_due(desk)
 
 
-def on_clock_ticked(memory: Memory, event: ClockTicked) -> list[Event]:
+def pass_time(desk: Desk) -> None:
     """End the lessons that have expired, and review the trades if that is due."""
-    now, state = event.observed_at, memory.state.lessons
-    if now < state.due:
-        return []
-    expired = [key for key, lesson in state.lessons.items() if lesson.proposal.expires_at <= now]
-    answers = [_end(memory, event, key, "expired") for key in expired]
-    if state.review_at <= now:
+    state = desk.memory.lessons
+    for key in [key for key, lesson in state.lessons.items() if lesson.proposal.expires_at <= desk.now]:
+        _end(desk, key, "expired")
+    if state.review_at <= desk.now:
         state.review_at = NEVER
-        answers += _review(memory, event)
-    return answers
+        _review(desk)
 
 
-def on_review_requested(memory: Memory, event: ReviewRequested) -> list[Event]:
-    """Review the trades now."""
-    if not memory.book.lessons.learn:
-        return [memory.refusal(event, "the book does not learn; set `lessons.learn: true`")]
-    return list(_review(memory, event))
+def review_now(desk: Desk) -> None:
+    """Review the trades at an operator's request."""
+    if desk.book.lessons.learn:
+        _review(desk)
+    else:
+        desk.refuse("the book does not learn; set `lessons.learn: true`")
 
 
-def _review(memory: Memory, cause: Event) -> Iterator[Event]:
-    returns = memory.state.trades.closed.facts["return_pct"][-memory.book.lessons.window_trades :]
-    missing = max(memory.state.lessons.missing, memory.book.lessons.fewest_trades - len(returns))
+def _review(desk: Desk) -> None:
+    returns = history_of(desk).stored.facts["return_pct"][-desk.book.lessons.window_trades :]
+    missing = max(desk.memory.lessons.missing, desk.book.lessons.fewest_trades - len(returns))
     losses = len(returns[returns <= 0.0])
-    yield memory.emit(TradesReviewed, cause, trades=len(returns), losses=losses, missing=missing)
+    desk.emit(TradesReviewed, desk.book.name, desk.cause, trades=len(returns), losses=losses, missing=missing)
     if not missing:
-        yield from _search(memory, cause, cases(memory))
-    _reset_due(memory)
+        _search(desk, cases(desk))
+    _reset_due(desk)
 
 
-def _search(memory: Memory, cause: Event, trades: list[Case]) -> Iterator[Event]:
-    state = memory.state.lessons
+def _search(desk: Desk, trades: list[Case]) -> None:
+    state = desk.memory.lessons
     state.missing = len(trades) * NEW_TRADES_PCT // 100
-    state.dismissed = [(until, conditions) for until, conditions in state.dismissed if until > cause.observed_at]
-    known = [*memory.book.lessons.avoid, *(conditions for _, conditions in state.dismissed)]
+    state.dismissed = [(until, conditions) for until, conditions in state.dismissed if until > desk.now]
+    known = [*desk.book.lessons.avoid, *(conditions for _, conditions in state.dismissed)]
     known += [lesson.proposal.conditions for lesson in state.lessons.values()]
-    tried, findings = search(trades, memory.book.lessons, known)
+    tried, findings = search(trades, desk.book.lessons, known)
     passed = [finding for finding in findings if not finding.objection]
-    yield memory.emit(LossesSearched, cause, tried=tried, tested=len(findings), passed=len(passed))
+    desk.emit(LossesSearched, desk.book.name, desk.cause, tried=tried, tested=len(findings), passed=len(passed))
     for conditions, samples, p_value, _ in passed:
-        proposal = memory.emit(
+        proposal = desk.emit(
             LessonProposed,
-            cause,
+            desk.book.name,
+            desk.cause,
             conditions=conditions,
             samples=samples,
             p_value=p_value,
-            expires_at=_expiry(memory, cause),
+            expires_at=_expiry(desk),
         )
         state.lessons[proposal.id] = Lesson(proposal)
-        yield proposal
-        if memory.book.lessons.trust:
-            yield _apply(memory, cause, proposal.id)
-        fate = "is in force" if memory.book.lessons.trust else "waits for approval"
-        text = f"a lesson against {name_of(conditions)} {fate}; see `quorum control pending {memory.book.name}`"
-        yield memory.emit(AlertRaised, cause, severity="info", text=text)
+        if desk.book.lessons.trust:
+            _apply(desk, proposal.id)
+        fate = "is in force" if desk.book.lessons.trust else "waits for approval"
+        text = f"a lesson against {name_of(conditions)} {fate}; see `quorum control pending {desk.book.name}`"
+        desk.alert("info", text)
 
 
 # Operators
 
 
-def on_lesson_approved(memory: Memory, event: LessonApproved) -> list[Event]:
+def approve(desk: Desk, event: LessonApproved) -> None:
     """Put a waiting lesson in force."""
-    lesson = memory.state.lessons.lessons.get(event.lesson)
-    if lesson is None or lesson.status != "waiting" or lesson.proposal.expires_at <= event.observed_at:
-        return [memory.refusal(event, f"lesson {event.lesson} is in force already, has ended, or is unknown")]
-    return [_apply(memory, event, event.lesson, event.operator)]
+    lesson = desk.memory.lessons.lessons.get(event.lesson)
+    if lesson is None or lesson.status != "waiting" or lesson.proposal.expires_at <= desk.now:
+        desk.refuse(f"lesson {event.lesson} is in force already, has ended, or is unknown")
+        return
+    _apply(desk, event.lesson, event.operator)
 
 
-def on_lesson_dismissed(memory: Memory, event: LessonDismissed) -> list[Event]:
+def dismiss(desk: Desk, event: LessonDismissed) -> None:
     """End a lesson, and keep it from being proposed again."""
-    lesson = memory.state.lessons.lessons.get(event.lesson)
+    lesson = desk.memory.lessons.lessons.get(event.lesson)
     if lesson is None:
-        return [memory.refusal(event, f"lesson {event.lesson} has ended or is unknown")]
-    memory.state.lessons.dismissed.append((_expiry(memory, event), lesson.proposal.conditions))
-    return [_end(memory, event, event.lesson, "dismissed")]
+        desk.refuse(f"lesson {event.lesson} has ended or is unknown")
+        return
+    desk.memory.lessons.dismissed.append((_expiry(desk), lesson.proposal.conditions))
+    _end(desk, event.lesson, "dismissed")
 
 
-def on_book_changed(memory: Memory, event: BookChanged) -> list[Event]:
-    """End all lessons if the book no longer learns."""
-    return (
-        []
-        if memory.book.lessons.learn
-        else [_end(memory, event, key, "turned off") for key in list(memory.state.lessons.lessons)]
-    )
+def _apply(desk: Desk, key: str, operator: str = "") -> None:
+    desk.memory.lessons.lessons[key].status = "in force"
+    desk.emit(LessonApplied, desk.book.name, desk.cause, lesson=key, operator=operator)
 
 
-def _apply(memory: Memory, cause: Event, key: str, operator: str = "") -> Event:
-    memory.state.lessons.lessons[key].status = "in force"
-    return memory.emit(LessonApplied, cause, lesson=key, operator=operator)
+def _end(desk: Desk, key: str, reason: Ending) -> None:
+    del desk.memory.lessons.lessons[key]
+    _reset_due(desk)
+    desk.emit(LessonEnded, desk.book.name, desk.cause, lesson=key, reason=reason)
 
 
-def _end(memory: Memory, cause: Event, key: str, reason: Ending) -> Event:
-    del memory.state.lessons.lessons[key]
-    _reset_due(memory)
-    return memory.emit(LessonEnded, cause, lesson=key, reason=reason)
+def _expiry(desk: Desk) -> int:
+    return min(desk.now + desk.book.lessons.ttl_days * NS_PER_DAY, LATEST_NS - 1)
 
 
-def _expiry(memory: Memory, cause: Event) -> int:
-    return min(cause.observed_at + memory.book.lessons.ttl_days * NS_PER_DAY, LATEST_NS - 1)
-
-
-def _reset_due(memory: Memory) -> None:
-    state = memory.state.lessons
+def _reset_due(desk: Desk) -> None:
+    state = desk.memory.lessons
     state.due = min([state.review_at, *(lesson.proposal.expires_at for lesson in state.lessons.values())])

@@ -11,8 +11,7 @@ from math import frexp, sqrt
 
 import numpy as np
 
-from quorum.agents.common import records as f
-from quorum.agents.common.frame import Floats
+from quorum.agents.state.trading import Market
 from quorum.agents.text.meaning import embed
 from quorum.schemas.events.trades import Pattern
 
@@ -25,19 +24,18 @@ _EXTENDED_ATR = 3
 _JUMP_DEVIATIONS = 2
 
 
-def vector_of(side: int, row: Floats, regime: str, tone: tuple[int, float], texts: Sequence[str]) -> bytes:
+def vector_of(side: int, market: Market, regime: str, tone: tuple[int, float], texts: Sequence[str]) -> bytes:
     """Return the vector of an entry. `tone` is the number of recent texts and their mean score."""
-    r = row.tolist()
-    price, atr = r[f.PRICE], r[f.ATR]
+    price, atr = market.price, market.atr
     values = (
         LIMIT * side,  # so far apart that a long is never similar to a short
-        16 * _ratio(r[f.EMA_FAST] - r[f.EMA_SLOW], atr),
-        10 * _ratio(price - r[f.EMA_SLOW], atr),
-        5 * _ratio(price - r[f.ANCHOR_BEFORE], atr),
-        100 * _strength(row),
-        12 * _ratio(r[f.RETURN], sqrt(r[f.VARIANCE])),
+        16 * _ratio(market.ema_fast - market.ema_slow, atr),
+        10 * _ratio(price - market.ema_slow, atr),
+        5 * _ratio(price - market.anchor_before, atr),
+        100 * _strength(market),
+        12 * _ratio(market.move, sqrt(market.variance)),
         20 * _octaves(256 * _ratio(atr, price)),
-        60 * _ratio(price - r[f.PEAK], r[f.PEAK]),
+        60 * _ratio(price - market.peak, market.peak),
         32 * (regime == "trending"),
         32 * (regime == "turbulent"),
         8 * _octaves(1 + tone[0]),
@@ -47,15 +45,14 @@ def vector_of(side: int, row: Floats, regime: str, tone: tuple[int, float], text
     return np.array([round(max(-LIMIT, min(LIMIT, value))) for value in values], np.int8).tobytes()
 
 
-def patterns_of(side: int, row: Floats) -> tuple[str, ...]:
+def patterns_of(side: int, market: Market) -> tuple[str, ...]:
     """Return the labels that apply to an entry on this side."""
-    r = row.tolist()
-    jump = side * _ratio(r[f.RETURN], sqrt(r[f.VARIANCE]))
+    jump = side * _ratio(market.move, sqrt(market.variance))
     applies: dict[Pattern, bool] = {
-        "overbought": _strength(row) >= _RSI_70,
-        "oversold": _strength(row) <= -_RSI_70,
-        "against_trend": side * (r[f.EMA_FAST] - r[f.EMA_SLOW]) < 0,
-        "extended": side * _ratio(r[f.PRICE] - r[f.EMA_SLOW], r[f.ATR]) >= _EXTENDED_ATR,
+        "overbought": _strength(market) >= _RSI_70,
+        "oversold": _strength(market) <= -_RSI_70,
+        "against_trend": side * (market.ema_fast - market.ema_slow) < 0,
+        "extended": side * _ratio(market.price - market.ema_slow, market.atr) >= _EXTENDED_ATR,
         "chasing_jump": jump >= _JUMP_DEVIATIONS,
         "fading_jump": jump <= -_JUMP_DEVIATIONS,
     }
@@ -71,9 +68,9 @@ def _meaning(texts: Sequence[str]) -> list[float]:
     return [24 * _ratio(part, length) for part in total.tolist()]
 
 
-def _strength(row: Floats) -> float:
+def _strength(market: Market) -> float:
     """Return the RSI on a scale from -1 to 1."""
-    gain, loss = row.item(f.GAIN), row.item(f.LOSS)
+    gain, loss = market.gain, market.loss
     return _ratio(gain - loss, gain + loss)
 
 

@@ -5,92 +5,72 @@ A position that began without a proposal, or before the book kept its trades, ha
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from decimal import Decimal
 
-from quorum.agents.common.money import magnitude, plain
-from quorum.agents.common.sizing import SIDE_OF
-from quorum.agents.memory.agent import Memory, Opening, situation_now
-from quorum.agents.memory.similar import similar, win_rate
-from quorum.schemas.base import Event
-from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
+from quorum.agents.common.money import ZERO, plain
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.rates import converted
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.memory import lessons
+from quorum.agents.memory.recall import history_of, similar_trades, situation_now
+from quorum.agents.memory.similar import win_rate
+from quorum.agents.state.memory import Opening
+from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 
 MAX_PENDING = 256
-"""Maximum number of undecided proposals, and of unfilled approvals, to keep besides one for each instrument."""
+"""Maximum number of unfilled approvals to keep besides one for each instrument."""
 
 
-def on_trade_proposed(memory: Memory, event: TradeProposed) -> Iterable[Event]:
-    """Keep the situation of an entry, which may have to wait for a person, and recall similar trades."""
-    if event.target == "flat":
-        return ()
-    proposed, key = memory.state.trades.proposed, event.instrument
-    situation = proposed[event.id] = situation_now(
-        memory.view, memory.index_of[key], SIDE_OF[event.target], event.observed_at
-    )
-    if len(proposed) > MAX_PENDING + len(memory.book.instruments):
-        del proposed[next(iter(proposed))]
-    if memory.book.rag is None or event.adds:
-        return ()
-    neighbours = similar(memory.state.history, situation.vector, event.observed_at, memory.rag)
-    rate = win_rate(neighbours, memory.rag)
-    memory.state.trades.recalled = memory.emit(
-        TradesRecalled, event, key, instrument=key, neighbours=neighbours, win_rate=rate
-    )
-    return (memory.state.trades.recalled,)
+def show_recalled(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
+    """Log the closed trades by which an entry is judged."""
+    if rag := desk.book.rag:
+        name, found = holding.name, similar_trades(desk, holding, side)
+        desk.emit(TradesRecalled, name, proposal, instrument=name, neighbours=found, win_rate=win_rate(found, rag))
 
 
-def on_trade_rejected(memory: Memory, event: TradeRejected) -> Iterable[Event]:
-    """Forget the situation."""
-    memory.state.trades.proposed.pop(event.proposal, None)
-    return ()
+def note_approval(desk: Desk, holding: Holding, approval: TradeApproved) -> None:
+    """Keep the situation of an entry until it fills."""
+    approved, situation = desk.memory.approved, situation_now(desk, holding, SIGN[approval.side])
+    approved[approval.id] = Opening(proposal=approval.proposal, situation=situation)
+    if len(approved) > MAX_PENDING + len(desk.listed):
+        del approved[next(iter(approved))]
 
 
-def on_trade_approved(memory: Memory, event: TradeApproved) -> Iterable[Event]:
-    """Keep the situation until the entry fills."""
-    approved = memory.state.trades.approved
-    if not event.reduce_only and (situation := memory.state.trades.proposed.pop(event.proposal, None)):
-        approved[event.id] = Opening(proposal=event.proposal, situation=situation)
-        if len(approved) > MAX_PENDING + len(memory.book.instruments):
-            del approved[next(iter(approved))]
-    return ()
+def note_fill(desk: Desk, holding: Holding, order: str) -> None:
+    """Begin a trade with the first fill of an entry, and follow its cost.
 
-
-def on_position_changed(memory: Memory, event: PositionChanged) -> Iterable[Event]:
-    """End a trade, begin one, or both. An add that fills after its trade has ended begins another.
-
-    The late rest of a trade's first entry is not remembered: its situation has been counted.
+    The late rest of a trade's first entry begins no other: its situation has been counted.
     """
-    state, k = memory.state.trades, memory.index_of[event.instrument]
-    accounts, entry = memory.view.portfolio, state.entries[k]
-    trip, side, pnl = accounts.trades[k], accounts.side_before, accounts.trade_pnl
-    closed = [_close(memory, event, entry, side, pnl)] if entry and pnl is not None else []
-    order = memory.view.orders.known(event.order)
-    if trip.side != side:
-        opens = order is not None and order.role == "entry" and trip.side != 0
-        entry = state.entries[k] = state.approved.pop(order.approval, None) if order and opens else None
-    elif order and order.adds and all(each.approval != order.approval for each in memory.view.orders.in_flight(k)):
-        state.approved.pop(order.approval, None)
-    if entry and order and order.role == "entry":
-        entry.opened_at = entry.opened_at or event.observed_at
-        entry.notional = max(entry.notional, magnitude(memory.view.holding(k).cost))
-    return closed
+    if not ((lot := holding.orders.lots.get(order)) and lot.held):
+        return
+    approved = desk.memory.approved.pop(lot.approval, None)
+    if opening := desk.memory.open.get(holding.name) or (approved if lot.held == holding.held(lot.side) else None):
+        desk.memory.open[holding.name], opening.opened_at = opening, opening.opened_at or desk.now
+        opening.notional = max(opening.notional, abs(converted(holding.position.cost, desk.rate(holding))))
 
 
-def _close(memory: Memory, event: PositionChanged, entry: Opening, side: int, pnl: Decimal) -> TradeClosed:
-    trade = memory.emit(
+def close(desk: Desk, holding: Holding, side: int, pnl: Decimal) -> None:
+    """Remember how a trade has ended."""
+    if (opening := desk.memory.open.pop(holding.name, None)) is None:
+        return
+    trade = desk.emit(
         TradeClosed,
-        event,
-        event.instrument,
-        instrument=event.instrument,
-        number=memory.state.trades.closed.count + 1,
+        holding.name,
+        desk.cause,
+        instrument=holding.name,
+        number=desk.memory.closed.count + 1,
         side="long" if side > 0 else "short",
-        proposal=entry.proposal,
-        opened_at=entry.opened_at,
+        proposal=opening.proposal,
+        opened_at=opening.opened_at,
         pnl=plain(pnl),
-        return_pct=100.0 * float(pnl) / float(entry.notional) if entry.notional else 0.0,
-        situation=entry.situation,
+        return_pct=100.0 * float(pnl) / float(opening.notional) if opening.notional else 0.0,
+        situation=opening.situation,
     )
-    memory.state.history.add(trade)
-    return trade
+    history_of(desk).add(trade)
+    totals = desk.memory.totals
+    if pnl > ZERO:
+        totals.wins, totals.won_pct = totals.wins + 1, totals.won_pct + trade.return_pct
+    else:
+        totals.losses, totals.lost_pct = totals.losses + 1, totals.lost_pct - trade.return_pct
+    lessons.schedule_review(desk)

@@ -1,1 +1,1 @@
-"""Turns approvals into orders, protects positions, and follows each order to its end. See docs/orders.md."""
+"""Compares the orders that the goals call for with those that are working, and places and cancels."""

@@ -1,1 +1,1 @@
-"""From a proposal to an approval: constraints, breakers, the size of an entry, and the checks on it."""
+"""Decides how much of the entries that the goals call for may be placed. Exits are never checked."""

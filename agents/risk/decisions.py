@@ -1,374 +1,250 @@
-"""Sizes each proposal, cuts it to every limit, and records each cut.
-
-No order is placed without an approval from here. The strategy's exits are always allowed. An entry, or any
-manual trade, may need a person's confirmation.
-"""
+"""Writes down what risk has decided, so that every order leads back to a proposal and an approval."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
+from math import inf
 
-import msgspec
+from msgspec.structs import asdict
 
-from quorum.agents.common.money import (
-    CENT,
-    COST_STEP,
-    ZERO,
-    add,
-    divide,
-    exact,
-    level_on_tick,
-    multiply,
-    plain,
-    to_cent,
-    to_step,
-    to_tick,
-)
-from quorum.agents.common.order import SIGN
-from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import ALREADY, VETOED, Denial
-from quorum.agents.common.sizing import SIDE_OF, Sizing, before_close, expected_fill, fill_timeout_s
+from quorum.agents.breakers.timetable import flat_span
+from quorum.agents.common.money import COST_STEP, FINEST_TICK, exact, plain
+from quorum.agents.common.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
+from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.routing import choose_listing
-from quorum.agents.risk.sizer import last_price, resize, size_entry, size_exit
-from quorum.agents.state.voting import vetoed_side
-from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.control import ClockTicked, KillSwitchPulled, TradeConfirmed, TradeDeclined, TradeWithdrawn
-from quorum.schemas.events.decisions import (
-    ConfirmationRequested,
-    ConsensusReached,
-    TradeApproved,
-    TradeProposed,
-    TradeRejected,
-)
-from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.weights import WeightsWanted
-from quorum.schemas.fields import LATEST_NS
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import votes
+from quorum.agents.goals.progress import drop_leg, is_tried_once
+from quorum.agents.memory import trades
+from quorum.agents.orders import styles
+from quorum.agents.risk.checks import collar_price
+from quorum.agents.state.trading import Missing, Terms, Trigger, Wait
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.execution import ExitKind
+from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS
 
-MANUAL_LIMIT_S = 3600
-_DISPLACED = Denial("a newer proposal takes its place")
-_CLOSES = {"long": (-1,), "short": (1,), "flat": (1, -1)}
-"""The sides that a proposal closes, by its target."""
-
-# Proposals
+_NO_LEVEL = Trigger()
 
 
-def on_trade_proposed(risk: Risk, event: TradeProposed) -> list[Event]:
-    """Close positions on other sides. Approve, cut or reject the new position, or ask a person to confirm it.
+def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[str, ExitKind | None]:
+    goal, trade, reason = holding.goal, holding.trade, _reason(desk, holding)
+    ended_by, managed = (trade.ended_by, trade.managed) if trade else (None, None)
+    is_partial = goal.side == -terms.side and goal.most and not ended_by
+    if constraint := desk.constrained(holding, "close"):
+        return f"the position must be closed: {constraint}", None
+    if terms.limit:
+        return reason, "limit_exit"
+    if managed and managed.exit_kind and (is_partial or ended_by == "exit"):
+        return managed.reason, managed.exit_kind
+    if ended_by == "time limit":
+        return "its time is up", "time_exit"
+    if ended_by not in (None, "target"):
+        return "the rest of its position was stopped or closed", "early_exit"
+    kind: ExitKind = "rebalance" if goal.unit == "weight" else "scale_out"
+    return reason or "no target wants the position", kind if is_partial else None
 
-    A reversal takes two orders: one that only closes and one that opens. Neither can exceed the limits, no matter
-    which fills first or what a resting stop has closed in the meantime.
+
+def _reason(desk: Desk, holding: Holding) -> str:
+    """Describe the vote and the target in words."""
+    goal, vote = holding.goal, votes.vote_on(desk, holding)
+    reason = goal.target.reason if goal.target else ""
+    if vote is None or goal.request:
+        return reason
+    said = f"{vote.agree} of {vote.of} models say {vote.action} ({vote.confidence:.2f})"
+    return f"{said}; {reason}"[:MAX_NOTE_CHARS] if reason else said
+
+
+def _vote_id(desk: Desk, holding: Holding) -> str:
+    vote, stated = votes.vote_on(desk, holding), holding.signal.stated
+    return "" if holding.goal.request else vote.id if vote else stated.vote if stated else ""
+
+
+def propose_exit(desk: Desk, holding: Holding, terms: Terms) -> TradeProposed:
+    """Log why a position is to be reduced."""
+    goal, name, (reason, kind) = holding.goal, holding.name, _why_exit(desk, holding, terms)
+    is_forced = desk.constrained(holding, "close")
+    return desk.emit(
+        TradeProposed,
+        name,
+        desk.cause if is_forced else goal.cause or desk.cause,
+        instrument=name,
+        mode=desk.book.strategy.mode,
+        target="flat",
+        conviction=1.0,
+        price=holding.market.price or float(FINEST_TICK),
+        reason=reason,
+        exit_kind=kind,
+        weight=None if is_forced else _weight(holding),
+        consensus=_vote_id(desk, holding),
+        request="" if is_forced or kind else goal.request,
+    )
+
+
+def approve_exit(desk: Desk, holding: Holding, terms: Terms, quantity: Decimal) -> TradeApproved:
+    """Approve an exit. No limit ever holds one back."""
+    proposal, name = propose_exit(desk, holding, terms), holding.name
+    return desk.emit(
+        TradeApproved,
+        name,
+        proposal.id,
+        instrument=name,
+        proposal=proposal.id,
+        side="buy" if terms.side > 0 else "sell",
+        quantity=plain(quantity),
+        price=plain(exact(proposal.price)),
+        reduce_only=True,
+        limit_price=terms.limit,
+        exit_kind=proposal.exit_kind,
+        request=proposal.request,
+    )
+
+
+def _weight(holding: Holding) -> float | None:
+    goal = holding.goal
+    return None if goal.unit != "weight" else goal.now.side * goal.now.size if goal.now else 0.0
+
+
+def propose(desk: Desk, holding: Holding, entry: Missing) -> str:
+    """Log an entry unless a person has been asked about it, and return the id of its proposal."""
+    if entry.proposal:
+        return entry.proposal
+    goal, trade, terms, name = holding.goal, holding.trade, entry.terms, holding.name
+    reason, vote, adds = _reason(desk, holding), votes.backing(desk, holding, terms.side), holding.reach(terms.side)
+    if trade and trade.rolled and name in desk.predecessors:
+        reason = f"roll from {desk.predecessors[name].name}"
+    elif trade and trade.managed and entry.leg.extra:
+        reason = trade.managed.reason
+    proposal = desk.emit(
+        TradeProposed,
+        name,
+        goal.cause,
+        instrument=name,
+        mode=desk.book.strategy.mode,
+        target="long" if terms.side > 0 else "short",
+        conviction=votes.conviction(desk, holding, terms.side),
+        confidence=vote.confidence if vote and vote.size_hint is not None else None,
+        price=holding.market.price or float(FINEST_TICK),
+        reason=reason,
+        limit_price=terms.limit and float(terms.limit),
+        trigger_price=terms.trigger and float(terms.trigger),
+        adds=bool(adds),
+        weight=_weight(holding),
+        consensus=_vote_id(desk, holding),
+        request=goal.request,
+    )
+    if desk.keeps_trades and not adds:
+        trades.show_recalled(desk, holding, terms.side, proposal.id)
+    entry.proposal = proposal.id
+    return proposal.id
+
+
+def approve_entry(
+    desk: Desk,
+    holding: Holding,
+    entry: Missing,
+    quantity: Decimal,
+    max_notional: Decimal,
+    clamps: list[Clamp],
+    checks: list[Checked],
+) -> TradeApproved:
+    """Approve an entry of this quantity. `max_notional` bounds its position at the fill, in the book's currency.
+
+    The entry stands until the goal no longer calls for it. Only one that a collar has turned into a limit order expires
+    by itself, so that it is tried again at a newer price.
     """
-    index = risk.index_of[event.instrument]
-    price, wanted = exact(event.price or risk.view.price(index)), SIDE_OF[event.target]
-    if event.request:
-        return _on_manual_proposal(risk, event, index, price)
-    answers: list[Event] = []
-    listings = risk.listings[index] if risk.view.leads[index] == index else (index,)
-    if risk.state.waiting:
-        answers = _reject_all(risk, event, _DISPLACED, lambda other: other.index in listings and not other.manual)
-    exits: list[Event] = []
-    if not event.either_side:
-        exits += _approve_exits(risk, event, event, index, price)
-        for other in listings[1:]:
-            exits += _approve_exits(risk, event, event, other, last_price(risk, other))
-    if not wanted or (risk.view.orders.sides[index] == wanted and not event.adds):
-        return answers + (exits or [_reject(risk, event, Denial(ALREADY[event.target]))])
-    is_routed = len(listings) > 1 and not event.adds
-    sizing = _routed_entry(risk, event) if is_routed else size_entry(risk, event, index, price)
-    if isinstance(sizing, Denial):
-        return [*answers, *exits, _reject(risk, event, sizing)]
-    if sizing.index != index:
-        price = last_price(risk, sizing.index)
-    if _must_ask(risk, sizing, price):
-        return [*answers, *exits, _ask(risk, event, sizing, price)]
-    return [*answers, *exits, _approve_entry(risk, event, sizing)]
-
-
-def _to_close(risk: Risk, event: TradeProposed, index: int) -> Decimal:
-    """Return the largest quantity that a proposal closes on one side."""
-    return max(risk.view.left_to_close(index, side) for side in _CLOSES[event.target]) or ZERO
-
-
-def _approve_exits(risk: Risk, cause: Event, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
-    """Approve the exits of a proposal."""
-    instrument, most = risk.book.instruments[index], event.max_quantity if event.exit_kind else None
-    approvals: list[Event] = []
-    for side in _CLOSES[event.target]:
-        is_beside = most and sign(risk.view.portfolio.quantity(index)) == -side  # a partial exit leaves a stop entry
-        if not is_beside and (quantity := risk.view.left_to_close(index, side)) > ZERO:
-            draft = TradeApproved(
-                id="",
-                key=instrument.id,
-                occurred_at=0,
-                observed_at=0,
-                instrument=instrument.id,
-                proposal=event.id,
-                side="sell" if side > 0 else "buy",
-                quantity=plain(min(quantity, most) if most else quantity),
-                exit_kind=event.exit_kind,
-                price=plain(to_tick(price.copy_abs(), instrument.at(cause.observed_at).tick_size).copy_sign(price)),
-                reduce_only=True,
-                request=event.request,
-            )
-            if event.limit_price and event.exit_kind == "limit_exit":
-                limit = level_on_tick(exact(event.limit_price), instrument.at(cause.observed_at).tick_size, side)
-                draft = msgspec.structs.replace(draft, limit_price=limit)
-            approvals.append(risk.derive(draft, cause))
-    return approvals
-
-
-def _routed_entry(risk: Risk, event: TradeProposed) -> Sizing | Denial:
-    """Return the size of the new position at the cheapest venue, or why it is denied."""
-    choice = choose_listing(risk, event)
-    if isinstance(choice, Denial):
-        return choice
-    index, routes = choice
-    sizing = size_entry(risk, event, index, last_price(risk, index))
-    return sizing if isinstance(sizing, Denial) else msgspec.structs.replace(sizing, routes=routes)
-
-
-# Manual trades
-
-
-def _on_manual_proposal(risk: Risk, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
-    """Decide on a manual trade as a whole: a reversal that is denied or has to wait closes nothing."""
-    closes, is_entry = _to_close(risk, event, index), event.target != "flat"
-    if is_entry:
-        sizing = size_entry(risk, event, index, price)
-    elif closes:
-        sizing = size_exit(risk, event, index, price)
-    else:
-        sizing = Denial("already flat")
-    if isinstance(sizing, Denial):
-        return [_reject(risk, event, sizing)]
-    sizing.manual, sizing.closes = event, closes
-    if not event.needs_confirmation and not (is_entry and _must_ask(risk, sizing, price)):
-        return _carry_out(risk, event, sizing)
-    if any(other.manual and other.index == index for other in risk.state.waiting.values()):
-        return [_reject(risk, event, Denial("another request awaits confirmation"))]
-    return [_ask(risk, event, sizing, price)]
-
-
-def _carry_out(risk: Risk, cause: Event, sizing: Sizing) -> list[Event]:
-    """Approve what is left to do of a trade. The strategy's exits were approved when it proposed them."""
-    if sizing.manual is None:
-        return [_approve_entry(risk, cause, sizing)]
-    answers = _reject_all(risk, cause, _DISPLACED, lambda other: other.index == sizing.index)
-    answers += _approve_exits(risk, cause, sizing.manual, sizing.index, last_price(risk, sizing.index))
-    return answers if sizing.manual.target == "flat" else [*answers, _approve_entry(risk, cause, sizing)]
-
-
-# Confirmation
-
-
-def _must_ask(risk: Risk, sizing: Sizing, price: Decimal) -> bool:
-    """Return whether an entry needs confirmation. If not, cap it so that this holds at the fill, too."""
-    if risk.view.open_breaker(sizing.index, "confirm"):
-        return True
-    bound = risk.state.exact.get("confirm_above_notional")
-    if bound is None:
-        return False
-    stated = max(price, sizing.price, sizing.trigger_price or price)  # the approval rounds the price to a tick
-    if _notional(risk, sizing, stated, sizing.adds_to) > bound:  # adds must not creep past it
-        return True
-    sizing.max_notional = min(sizing.max_notional, plain(bound))
-    return False
-
-
-def _notional(risk: Risk, sizing: Sizing, price: Decimal, held: Decimal = ZERO) -> Decimal:
-    return multiply(add(sizing.quantity, held), risk.view.unit(sizing.index, price))
-
-
-def _ask(risk: Risk, event: TradeProposed, sizing: Sizing, price: Decimal) -> Event:
-    sizing.expires_at = event.observed_at + int(risk.state.limits.confirm_within_s) * NS_PER_S
-    if sizing.limit_price or sizing.trigger_price:
-        price = max(price, exact(expected_fill(sizing, price, SIGN[sizing.side])))
-    key = risk.book.instruments[sizing.index].id
-    request = risk.emit(
-        ConfirmationRequested,
-        event,
-        key,
-        instrument=key,
-        proposal=event.id,
-        side=sizing.side,
-        quantity=plain(sizing.quantity),
-        notional=to_cent(max(_notional(risk, sizing, price), CENT)),
-        expires_at=sizing.expires_at,
-        request=event.request,
-        target=event.target if event.request else None,
-        closes=plain(sizing.closes) or None,
-        breaker=risk.view.open_breaker(sizing.index, "confirm"),
-    )
-    risk.state.waiting[request.id] = sizing
-    risk.state.due = min(risk.state.due, sizing.expires_at)
-    return request
-
-
-def on_trade_confirmed(risk: Risk, event: TradeConfirmed) -> Iterator[Event]:
-    """Approve a confirmed trade if the position is still the same, cut to what the limits allow now."""
-    sizing = risk.state.waiting.get(event.confirmation)
-    if sizing is None:
-        text = f"confirmation {event.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
-        yield risk.refusal(event, text)
-        return
-    denial = _resize(risk, event.observed_at, sizing)
-    if denial is None:
-        del risk.state.waiting[event.confirmation]
-        yield from _carry_out(risk, event, sizing)
-    else:
-        yield _reject_waiting(risk, event, event.confirmation, denial)
-    _reset_due(risk)
-
-
-def _resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
-    """Size a waiting trade again at the current price and limits. Return a denial if it is no longer allowed."""
-    index, side = sizing.index, SIGN[sizing.side]
-    if sizing.manual and now >= sizing.expires_at:
-        return Denial("not confirmed in time")
-    closes_more = sizing.manual and risk.view.left_to_close(index, -side) > sizing.closes
-    side_then = -side if sizing.closes else side if sizing.adds else 0
-    is_resized = (sizing.adds or sizing.either_side) and risk.view.open_on(index, side) != sizing.adds_to
-    has_turned = not sizing.either_side and risk.view.orders.sides[index] != side_then
-    if closes_more or is_resized or has_turned:
-        return Denial("the position has changed since")
-    if sizing.manual and sizing.manual.target == "flat":
-        return None if _to_close(risk, sizing.manual, index) else Denial("already flat")
-    return resize(risk, now, sizing)
-
-
-def on_trade_declined(risk: Risk, event: TradeDeclined) -> Iterator[Event]:
-    """Reject a trade that a person declined."""
-    if event.confirmation in risk.state.waiting:
-        yield _reject_waiting(risk, event, event.confirmation, Denial("declined", value=event.operator))
-    _reset_due(risk)
-
-
-def on_clock_ticked(risk: Risk, event: ClockTicked) -> Sequence[Event]:
-    """Reject trades that were not confirmed in time."""
-    now = event.observed_at
-    if now < risk.state.due:
-        return ()
-    return _reject_all(risk, event, Denial("not confirmed in time"), lambda sizing: now >= sizing.expires_at)
-
-
-def on_kill_switch_pulled(risk: Risk, event: KillSwitchPulled) -> list[Event]:
-    """Reject trades that await confirmation."""
-    return _reject_all(risk, event, Denial("kill switch"))
-
-
-def on_book_changed(risk: Risk, event: BookChanged) -> list[Event]:
-    """Reject trades that await confirmation, so that they are sized under the new settings."""
-    return _reject_all(risk, event, Denial("new settings"))
-
-
-def on_consensus_reached(risk: Risk, event: ConsensusReached) -> list[Event]:
-    """Reject the vetoed entries that await confirmation. Manual trades go on."""
-    if not (risk.state.waiting and (side := vetoed_side(event, risk.book))):
-        return []
-    k = risk.index_of[event.instrument]
-    return _reject_all(
-        risk, event, Denial(VETOED), lambda x: risk.view.leads[x.index] == k and x.side == side and not x.manual
-    )
-
-
-def on_weights_wanted(risk: Risk, event: WeightsWanted) -> list[Event]:
-    """Reject the increases towards the last weights that await confirmation."""
-    return _reject_all(risk, event, _DISPLACED, lambda sizing: not sizing.manual)
-
-
-def on_action_applied(risk: Risk, event: ActionApplied) -> list[Event]:
-    """Reject the trades in old shares that await confirmation."""
-    k, denial = risk.index_of[event.key], Denial("the position has changed since")
-    return [] if event.action == "dividend" else _reject_all(risk, event, denial, lambda sizing: sizing.index == k)
-
-
-def on_trade_withdrawn(risk: Risk, event: TradeWithdrawn) -> list[Event]:
-    """Reject a manual trade if it awaits confirmation."""
-    denial = Denial("withdrawn", value=event.operator)
-    return _reject_all(risk, event, denial, lambda sizing: sizing.request == event.request)
-
-
-def _reject_all(
-    risk: Risk, cause: Event, denial: Denial, where: Callable[[Sizing], bool] = lambda _: True
-) -> list[Event]:
-    chosen = [confirmation for confirmation, sizing in risk.state.waiting.items() if where(sizing)]
-    answers = [_reject_waiting(risk, cause, confirmation, denial) for confirmation in chosen]
-    _reset_due(risk)
-    return answers
-
-
-def _reset_due(risk: Risk) -> None:
-    risk.state.due = min((s.expires_at for s in risk.state.waiting.values()), default=NEVER)
-
-
-# Answers
-
-
-def _approve_entry(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
-    book, limits = risk.book, risk.state.limits
-    key, style = book.instruments[sizing.index].id, book.execution.style
-    lasts_s = fill_timeout_s(limits, book.features.bar_s)
-    if rests := sizing.limit_price or sizing.trigger_price:
-        lasts_s = max(lasts_s, book.strategy.limit_expiry_s or max(MANUAL_LIMIT_S, 5 * book.features.bar_s))
-    view, k = risk.view, sizing.index
-    expires_at = min(view.clocks[k].after(view.priced_at(k), lasts_s * NS_PER_S), LATEST_NS)
-    if rests and not sizing.manual:  # it stands until the strategy withdraws it, and `recheck` watches it
-        expires_at = sizing.closes_at
-    most = sizing.max_notional
-    if sizing.index in risk.view.rates.foreign:  # the venue bounds the fill in its own currency
-        most = plain(to_step(divide(most, risk.view.rate(sizing.index)), COST_STEP))
-    draft = TradeApproved(
-        id="",
-        key=key,
-        occurred_at=0,
-        observed_at=0,
-        instrument=key,
-        proposal=sizing.proposal,
-        side=sizing.side,
-        quantity=plain(sizing.quantity),
-        price=plain(sizing.price),
+    proposal, terms, now = propose(desk, holding, entry), entry.terms, desk.now
+    stop, profit = entry.stop or _NO_LEVEL, entry.take_profit or _NO_LEVEL
+    collar, closes_at, expires_at = collar_price(desk, holding, terms), flat_span(desk, holding)[0], NEVER
+    if holding.entry_hours:
+        closes_at = min(closes_at, holding.entry_hours.closes_at(now))
+    if collar and not (terms.limit or terms.trigger):
+        expires_at = holding.clock.after(now, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
+    if desk.book.execution.rests and entry.leg is holding.goal.now:
+        schedule = styles.note_order(desk, holding, entry, max_notional)
+        max_notional = min(max_notional, schedule.max_notional)
+        if entry.limit:  # so that it does not outlast a desk that has crashed
+            expires_at = styles.start_of(desk, holding, schedule, desk.book.execution.steps)
+    expires_at = before_close(min(expires_at, holding.goal.lapses_at), closes_at)
+    if holding.index in desk.rates.foreign:  # the venue bounds the fill in its own currency
+        max_notional /= desk.rate(holding)
+    if now >= desk.approvals.day_end:
+        desk.approvals.day_end, desk.approvals.count = desk.day_end(), 0
+    desk.approvals.count += 1
+    approval = desk.emit(
+        TradeApproved,
+        holding.name,
+        proposal,
+        instrument=holding.name,
+        proposal=proposal,
+        side="buy" if terms.side > 0 else "sell",
+        quantity=plain(quantity),
+        price=plain(exact(holding.market.price)),
         reduce_only=False,
-        clamps=tuple(sizing.clamps),
-        stop_price=sizing.stop_price,
-        target_price=sizing.target_price,
-        stop_distance=sizing.stop_distance,
-        target_distance=sizing.target_distance,
+        clamps=tuple(clamps),
+        checks=tuple(checks) if desk.limits.log_checks else (),
+        stop_price=stop.price,
+        stop_distance=stop.distance,
+        stop_pct=stop.percent,
+        target_price=profit.price,
+        target_distance=profit.distance,
+        target_pct=profit.percent,
+        limit_price=terms.limit or entry.limit,
+        style=desk.book.execution.style if entry.leg.schedule else "",
+        routes=entry.routes,
+        request=holding.goal.request,
+        trigger_price=terms.trigger,
+        collar_price=collar,
+        adds_to=plain(holding.reach(terms.side)) or None,
+        max_notional=plain(max_notional.quantize(COST_STEP)),
+        place_by=(holding.calendar.opens_at(now) if holding.calendar else now)
+        + desk.limits.max_order_delay_s * NS_PER_S,
+        expires_at=expires_at if expires_at < LATEST_NS else 0,
     )
-    draft = msgspec.structs.replace(  # in two steps, see `Agent.derive`
-        draft,
-        max_notional=most,
-        place_by=view.opens_at(k, cause.observed_at) + limits.max_order_delay_s * NS_PER_S,
-        expires_at=before_close(expires_at, sizing.closes_at),
-        limit_price=sizing.limit_price,
-        request=sizing.request,
-        style="" if style == "market" or rests else style,
-        routes=sizing.routes,
-        adds_to=plain(sizing.adds_to) if sizing.adds_to else None,
-        checks=sizing.checks,
-        collar_price=sizing.collar_price,
-        closes_at=sizing.closes_at,
-        trigger_price=sizing.trigger_price,
-        stop_pct=sizing.stop_pct,
-        target_pct=sizing.target_pct,
+    if desk.keeps_trades:
+        trades.note_approval(desk, holding, approval)
+    return approval
+
+
+def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier: Wait | None) -> None:
+    """Hold back an entry, and arrange for it to be judged again once its reason may have passed.
+
+    A rejection that only repeats the `earlier` one is logged once an hour, or once a bar if bars are longer.
+    """
+    goal, side, when = holding.goal, entry.terms.side, proposed_again(denial.reason)
+    logs_from = earlier.reasons.get(denial.reason, 0) if earlier and earlier.cause == goal.cause else 0
+    is_final = is_tried_once(holding, entry.leg) and when is not When.EXIT
+    if holding.market.bars >= logs_from or entry.proposal or is_final:
+        logs_from = holding.market.bars + retry_bars(desk.bar_s)
+        log_rejection(desk, holding, propose(desk, holding, entry), denial, goal.request, holding.reach(side))
+        holding.permits.confirmations = [x for x in holding.permits.confirmations if x.proposal != entry.proposal]
+    opens = entry.leg is next((leg for leg in goal.entries if leg.side == side), None) and not holding.reach(side)
+    if is_final or (when is When.NEW_SIGNAL and opens):
+        drop_leg(desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "target_price") else "refused")
+        return
+    wait = holding.wait = holding.wait or Wait(goal.cause)
+    wait.reasons[denial.reason] = logs_from
+    if when is When.EXIT:
+        wait.for_exits_since = (earlier and earlier.for_exits_since) or desk.now
+        desk.wake(patience_ends(desk, holding, wait.for_exits_since), holding)
+    elif denial.reason == "stale price":
+        holding.quiet_from = inf
+    elif denial.limit == "hours" and holding.entry_hours:
+        desk.wake(holding.entry_hours.next_open(desk.now), holding)
+    elif when is not When.EVENT:
+        holding.wake_bar = min(holding.wake_bar, logs_from if when is When.LATER else holding.market.bars + 1)
+    if when in (When.EXIT, When.LATER):
+        desk.waiting[holding.name] = None
+
+
+def log_rejection(desk: Desk, holding: Holding, proposal: str, denial: Denial, request: str, adds_to: Decimal) -> None:
+    """Emit the rejection of a proposal."""
+    name, why = holding.name, asdict(denial)
+    desk.emit(
+        TradeRejected, name, proposal, instrument=name, proposal=proposal, adds=bool(adds_to), request=request, **why
     )
-    return risk.derive(draft, cause)
 
 
-def _reject(risk: Risk, event: TradeProposed, denial: Denial) -> Event:
-    return _rejection(risk, event, event.instrument, event.id, event, denial)
-
-
-def _reject_waiting(risk: Risk, cause: Event, confirmation: str, denial: Denial) -> Event:
-    sizing = risk.state.waiting.pop(confirmation)
-    return _rejection(risk, cause, risk.book.instruments[sizing.index].id, sizing.proposal, sizing, denial)
-
-
-def _rejection(
-    risk: Risk, cause: Event, key: str, proposal: str, terms: TradeProposed | Sizing, denial: Denial
-) -> Event:
-    why = msgspec.structs.asdict(denial) | {"request": terms.request, "adds": terms.adds}
-    return risk.emit(TradeRejected, cause, key, instrument=key, proposal=proposal, **why)
+def patience_ends(desk: Desk, holding: Holding, since: int) -> int:
+    """Return when an entry stops waiting for the exits of others, and takes the room that there is."""
+    return holding.clock.after(since, EXIT_BARS * desk.bar_s * NS_PER_S)

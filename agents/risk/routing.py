@@ -1,50 +1,47 @@
 """Sends the entry of a symbol that is listed on several venues to the cheapest after fees.
 
-The first listing gives the signal, and the book holds the symbol at one venue at a time.
+The book holds the symbol at one venue at a time. Its goal moves to another listing only while it has nothing there.
 """
 
 from __future__ import annotations
 
-from quorum.agents.common.money import ZERO, moved_by_bps, multiply, plain
-from quorum.agents.common.rejections import WAITING_FOR_BARS, Denial
-from quorum.agents.common.sizing import SIDE_OF
-from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.sizer import last_price, size_entry
-from quorum.schemas.events.decisions import Route, TradeProposed
-
-_LASTING = {"the venue is closed": 1, "restricted": 2, "not shortable": 3}
-"""If no listing can take an entry, the reason that ends soonest decides when it is proposed again."""
+from quorum.agents.common.money import ZERO, exact, moved_by_bps, plain
+from quorum.agents.common.rejections import MAX_LAG_NS, Denial
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.risk.entries import try_out
+from quorum.agents.state.trading import Goal, Missing
+from quorum.schemas.events.decisions import Route
 
 
-def choose_listing(risk: Risk, event: TradeProposed) -> tuple[int, tuple[Route, ...]] | Denial:
-    """Return the cheapest listing that can take an entry, and the comparison. The earlier listing wins a tie."""
-    listings, side = risk.listings[risk.index_of[event.instrument]], SIDE_OF[event.target]
-    if event.either_side and (used := [k for k in listings if risk.view.largest_quantity(k)]):
-        return used[0], ()  # only the same venue can keep the two sides from both filling
-    if event.observed_at < risk.view.other_bars_due(listings[0]):
-        return Denial(WAITING_FOR_BARS)
-    lagging = risk.view.lagging(listings[0])
-    denials = {k: Denial("stale price") if k in lagging else _denial(risk, event, k) for k in listings}
-    routes = {k: _route(risk, event, k, denial) for k, denial in denials.items()}
-    if able := [k for k in listings if denials[k] is None]:
-        return min(able, key=lambda k: multiply(routes[k].net_price, side)), tuple(routes.values())
-    return min(filter(None, denials.values()), key=lambda denial: _LASTING.get(denial.reason, 0))
+def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]:
+    """Return the entries to judge at this listing. There are none if a new position is better opened at another."""
+    entry = entries[0]
+    is_entering = any(order.terms.role == "entry" for order in holding.orders.working.values())
+    is_asked = holding.permits.confirmations or holding.permits.checks
+    if is_entering or is_asked or entry.leg.schedule or holding.held(holding.goal.side):
+        return entries
+    routes = {each: _route(desk, each, entry) for each in holding.listings}
+    able = [each for each in holding.listings if not routes[each].excluded]
+    best = min(able, key=lambda each: routes[each].net_price * entry.leg.side, default=holding)
+    if not able:  # another listing may come back first
+        holding.lead.wake_bar = holding.lead.market.bars + 1
+    if best is holding:
+        entry.routes = tuple(routes.values())
+        return entries
+    if not (holding.position.quantity or holding.orders.working):
+        best.goal, best.ending, holding.goal, holding.wait = holding.goal, holding.ending, Goal(), None
+        holding.lead.routed_to, best.goal.sized_at = holding.listings.index(best), 0
+        desk.touch(best)
+    return []
 
 
-def _denial(risk: Risk, event: TradeProposed, k: int) -> Denial | None:
-    """Return why a listing cannot take an entry, or None."""
-    if risk.book.instruments[k].closing:
-        return Denial("the instrument is closing")
-    sized = size_entry(risk, event, k, last_price(risk, k), is_trial=True)
-    return sized if isinstance(sized, Denial) else None
-
-
-def _route(risk: Risk, event: TradeProposed, k: int, denial: Denial | None) -> Route:
-    name, price = risk.book.instruments[k].id, max(last_price(risk, k), ZERO)
-    side, limit = SIDE_OF[event.target], event.limit_price
-    rests = side * (float(price) - limit) > 0.0 if limit else risk.book.execution.rests
-    fee_bps = risk.view.fee_bps(k, side, rests=rests and not event.trigger_price)
-    net, excluded = moved_by_bps(price, side * fee_bps), denial.reason if denial else ""
-    return Route(
-        instrument=name, price=plain(price), fee_bps=fee_bps, net_price=plain(max(net, ZERO)), excluded=excluded
-    )
+def _route(desk: Desk, listing: Holding, entry: Missing) -> Route:
+    price, side, limit = max(exact(listing.market.price), ZERO), entry.leg.side, entry.terms.limit
+    if max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS:
+        excluded = "stale price"
+    else:
+        excluded = tried.reason if isinstance(tried := try_out(desk, listing, entry), Denial) else ""
+    rests = (side * (price - limit) > ZERO if limit else desk.book.execution.rests) and not entry.terms.trigger
+    fee_bps = desk.book.venue.at(listing.name).in_bps(listing.instrument, listing.market.price, side, rests=rests)
+    net = max(moved_by_bps(price, side * fee_bps), ZERO)
+    return Route(instrument=listing.name, price=plain(price), fee_bps=fee_bps, net_price=plain(net), excluded=excluded)

@@ -6,7 +6,7 @@ from math import fsum
 
 import numpy as np
 
-from quorum.agents.common.frame import QUOTE, Frame, Ints, Published
+from quorum.agents.common.frame import QUOTE, Frame, Ints, Published, Row
 from quorum.schemas.events.market import DEPTH_IMBALANCE
 
 SPREAD = "quote.spread_bps"
@@ -24,3 +24,13 @@ def quoted(name: str, frame: Frame, lo: int, hi: int) -> tuple[Ints, Published]:
     part, whole = (20_000.0 * (ask - bid), abs(ask) + abs(bid)) if name == SPREAD else (bids - asks, bids + asks)
     values = part / np.where(whole, whole, 1.0)
     return rows, Published(frame.observed_at[rows], frame.occurred_at[rows], frame.instrument[rows], values)
+
+
+def of_quote(name: str, quote: Row) -> float:
+    """Return a quote's number of a series. A quote without sizes is in balance."""
+    *_, (bid, ask, bids, asks, _, _), _, depth = quote
+    if name == DEPTH_IMBALANCE:
+        levels = memoryview(depth).cast("d")
+        bids, asks = bids + fsum(levels[2::4]), asks + fsum(levels[3::4])
+    part, whole = (20_000.0 * (ask - bid), abs(ask) + abs(bid)) if name == SPREAD else (bids - asks, bids + asks)
+    return part / (whole or 1.0)

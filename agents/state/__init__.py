@@ -1,1 +1,1 @@
-"""What the six owners remember, and the view through which each reads the others' state."""
+"""All that a desk remembers. Each record is written by one folder of `agents`, and read by any."""

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Literal, Self
+from collections.abc import Iterable
+from math import inf
+from typing import Literal
 
 import msgspec
-import numpy as np
+from msgspec import field
 
 from quorum.agents.common.accuracy import NO_OUTCOMES, Accuracy, calibrated
 from quorum.agents.common.scorecards import Scorecards
-from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
+from quorum.agents.common.snapshot import NEVER, Timed
+from quorum.agents.state.trading import Candle
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.decisions import ConsensusReached, Vote
-from quorum.schemas.events.execution import Side
 from quorum.schemas.events.parts import Passage, VotePart
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
 from quorum.schemas.events.verdicts import (
@@ -24,33 +27,17 @@ from quorum.schemas.events.verdicts import (
 )
 from quorum.schemas.fields import Regime
 
-
-class SeenText(msgspec.Struct, kw_only=True):
-    """A text that the book has received; `vetted` once it has passed the fact check."""
-
-    id: str
-    key: str
-    observed_at: int
-    source: str
-    text: str
-    sentiment: float = 0.0
-    vetted: bool = False
+FRESH_NS = NS_PER_MIN
+"""Age up to which a prediction starts at the last price. After that, news may have moved the market."""
 
 
 class QuestionsState(Timed, kw_only=True):
     """`due` is the time of the next scheduled question."""
 
-    by_instrument = ("asked_at", "asked_price", "news_asked_at")
-
-    asked_at: np.ndarray
-    """int64[instruments]: time of the last market event at the last question. Only newer data leads to a new
-    question."""
-    asked_price: np.ndarray
-    """float64[instruments]: price at the last question, 0 if there was none."""
-    news_asked_at: list[int]
+    asked: dict[str, tuple[int, float]] = {}
+    """By instrument, the last price at its last question, after its time. Only newer data leads to a new question."""
+    news_asked_at: dict[str, int] = {}
     """Time of the last question on news, by instrument."""
-    texts: list[SeenText]
-    """Texts within the window, oldest first, at most `MAX_SEEN_TEXTS`."""
     awaited: list[str] = []
     """Instruments whose question waits for the bar that has just ended. `due` is then when to look for it again."""
     next_at: int = 0
@@ -61,29 +48,11 @@ class QuestionsState(Timed, kw_only=True):
     """The earlier votes that questions show, newest first, by `MODEL INSTRUMENT`."""
 
 
-class Candles(State, kw_only=True):
-    """The latest candles of one length, oldest first, and the forming ones. `agents.series.bars` has the columns."""
+class Candles(msgspec.Struct):
+    """An instrument's latest candles of one length, oldest first, and the forming one."""
 
-    by_instrument = ("closed", "forming")
-
-    closed: list[np.ndarray]
-    forming: np.ndarray
-
-
-class ChartState(State, kw_only=True):
-    """Candles by their length in s, built from bars of `bar_s`, and published numbers by `KEY/NAME`."""
-
-    bar_s: int
-    candles: dict[int, Candles]
-    readings: dict[str, Reading] = {}
-
-    def move(self, fresh: Self, reindex: Reindex) -> None:
-        """Keep the candles that are still shown, unless the book's bars have another length now."""
-        saved = self.candles if self.bar_s == fresh.bar_s else {}
-        self.bar_s, self.candles = fresh.bar_s, {key: saved.get(key, each) for key, each in fresh.candles.items()}
-        for length, empty in fresh.candles.items():
-            if length in saved:
-                saved[length].move(empty, reindex)
+    closed: list[Candle] = []
+    forming: Candle | None = None
 
 
 class Search(msgspec.Struct):
@@ -108,7 +77,7 @@ class DocumentsState(Timed, kw_only=True):
 class ScreenState(Timed, kw_only=True):
     """`due` is the next deadline of the screening model."""
 
-    asked: dict[str, QuestionAsked]
+    asked: dict[str, QuestionAsked] = {}
     """Questions that the screening model has not answered yet, by question id."""
 
 
@@ -134,12 +103,12 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
 class ConsensusState(Timed, kw_only=True):
     """Open questions by id, in the order in which they were asked."""
 
-    open: dict[str, OpenQuestion]
-    accuracy: dict[str, Accuracy] = msgspec.field(default_factory=dict)
+    open: dict[str, OpenQuestion] = {}
+    accuracy: dict[str, Accuracy] = field(default_factory=dict)
     """Measured accuracy by model, if votes depend on it."""
-    screening: dict[str, VerdictGiven | VerdictFailed | None] = msgspec.field(default_factory=dict)
+    screening: dict[str, VerdictGiven | VerdictFailed | None] = field(default_factory=dict)
     """Questions that only the screening model has been asked, if it also votes, with its answer or None."""
-    alerted_at: dict[str, int] = msgspec.field(default_factory=dict)
+    alerted_at: dict[str, int] = field(default_factory=dict)
     """Time of the last disagreement alert by instrument, in ns."""
 
     def counted(self, event: VerdictGiven, book: Book) -> tuple[Action, float]:
@@ -150,14 +119,14 @@ class ConsensusState(Timed, kw_only=True):
         return event.action if confidence >= settings.min_confidence else "HOLD", confidence
 
 
-class Prediction(msgspec.Struct, kw_only=True, order=True):
-    """A BUY or SELL that has not been measured yet. Predictions sort by the end of their horizon, then by age."""
+class Prediction(msgspec.Struct, kw_only=True):
+    """A BUY or SELL that has not been measured yet."""
 
     until: int
     number: int
     """Number of predictions recorded before this one."""
     id: str
-    index: int
+    instrument: str
     model: str
     action: Action
     confidence: float
@@ -170,36 +139,58 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     """When that next price occurred, in ns; for an open, `made_at`."""
     horizon_ns: int = 0
     """Trading time from `started_at` to its measurement. Both fields are 0 if it starts at the last price."""
-    regime: Regime | None = None
-    """None unless the book has asked voters ever since the prediction."""
-    extremes: tuple[float, float] | None = None
-    """Highest and lowest price since the prediction, as of the last snapshot. `Excursions` has the current ones."""
+    regime: Regime
+    high: float
+    """The highest price since, except for `Predictions.high`. So is `low`."""
+    low: float
+
+
+class Predictions(msgspec.Struct):
+    """The open predictions about one instrument, oldest first."""
+
+    open: list[Prediction] = []
+    high: float = -inf
+    """The highest of the prices that count for all of them, and that they have not been given yet. So is `low`."""
+    low: float = inf
 
 
 class OutcomesState(Timed, kw_only=True):
     """`due` is the time of the next measurement."""
 
-    open: list[Prediction]
-    """Open predictions as a heap: the next one to measure is first."""
+    of: dict[str, Predictions] = {}
+    """By instrument, for those that have any."""
     noted: int = 0
     """Number of predictions so far."""
-    scorecards: Scorecards = msgspec.field(default_factory=Scorecards)
-
-    def move(self, fresh: Self, reindex: Reindex) -> None:
-        """Drop the predictions about instruments that have left the book."""
-        self.open = list(reindex.indexed(dict(enumerate(self.open))).values())  # sorted, and so a heap
-        self.due = self.open[0].until if self.open else NEVER
+    scorecards: Scorecards = field(default_factory=Scorecards)
 
 
-class VotingState(State, kw_only=True):
-    """The states of the modules."""
+class Voting(msgspec.Struct, kw_only=True):
+    """The states of the modules of `consensus`."""
 
-    questions: QuestionsState
-    chart: ChartState
-    documents: DocumentsState = msgspec.field(default_factory=DocumentsState)
-    screen: ScreenState
-    consensus: ConsensusState
-    outcomes: OutcomesState
+    questions: QuestionsState = field(default_factory=QuestionsState)
+    documents: DocumentsState = field(default_factory=DocumentsState)
+    screen: ScreenState = field(default_factory=ScreenState)
+    consensus: ConsensusState = field(default_factory=ConsensusState)
+    outcomes: OutcomesState = field(default_factory=OutcomesState)
+    candles: dict[str, dict[int, Candles]] = {}
+    """Those that questions show, by instrument and by their length in s."""
+    readings: dict[str, Reading] = {}
+    """The published numbers that questions show, by `KEY/NAME`."""
+
+    @property
+    def due(self) -> int:
+        """Time of the next clock tick that one of them needs."""
+        return min(self.questions.due, self.documents.due, self.screen.due, self.consensus.due, self.outcomes.due)
+
+
+def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int = 0) -> int:
+    """Return the earliest deadline. None lies before `known`, so the search ends at the first that equals it."""
+    due = NEVER
+    for question in questions:
+        due = min(due, question.deadline_at)
+        if due == known:
+            break
+    return due
 
 
 def voting_setup(book: Book) -> tuple[object, ...]:
@@ -217,10 +208,3 @@ def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:
 def takes_side(vote: Vote) -> bool:
     """Return whether a vote counts: it is neither a failure nor an abstention."""
     return not vote.failure and (vote.action != "HOLD" or vote.confidence > 0.0)
-
-
-def vetoed_side(vote: ConsensusReached, book: Book) -> Side | None:
-    """Return the side of the entries that a vote ends. None for HOLD, or if the book closes against a vote anyway."""
-    if vote.action == "HOLD" or not (book.strategy.mode == "advisory" or book.has_portfolio):
-        return None
-    return "sell" if vote.action == "BUY" else "buy"

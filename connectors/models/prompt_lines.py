@@ -11,7 +11,7 @@ from quorum.schemas.events.verdicts import PricePart
 from quorum.schemas.zones import DAY_S
 
 _SCORED_DAYS = 7
-"""The longest horizon: see `agents.voting.outcomes`."""
+"""The longest horizon: see `agents.consensus.outcomes`."""
 _UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import pairwise
 
-from quorum.agents.voting.documents import is_injection
+from quorum.agents.consensus.documents import is_injection
 from quorum.connectors.documents.library import Document
 
 SEAM_CHARS = 150

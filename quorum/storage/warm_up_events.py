@@ -14,8 +14,8 @@ from quorum.agents.common.periods import period_of_bars, periods_of
 from quorum.agents.desk import Desk
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import SETTLED, bars_until_warm, learned
-from quorum.agents.state.market import bars_needed
-from quorum.agents.voting.chart import reading_in
+from quorum.agents.ingestion.indicators import bars_needed
+from quorum.agents.consensus.chart import reading_in
 from quorum.runtime import jit
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book

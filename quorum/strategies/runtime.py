@@ -74,7 +74,12 @@ def live(named: Collection[Code] = ()) -> Runtime:
 
 def check_code(book: Book) -> None:
     """Raise BookError unless the user's pure files load and fit the book. A model may do anything, so it is not run."""
-    Desk(book, Runtime(_load))
+    from quorum.agents.settings import started
+    from quorum.strategies.host.host import Host
+
+    desk = started(book)
+    if not model_of(book):
+        Host(desk)
 
 
 def check_live_code(book: Book) -> None:

@@ -23,7 +23,7 @@ from quorum.connectors.files.parquet import read_parquet
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.engine import ARCHIVED
+from quorum.replay.engine import RANK_OF as ARCHIVED
 from quorum.replay.run import run_facts
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.answer_coverage import Coverage

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.agents.voting.prompt import instruction_of
+from quorum.agents.consensus.prompt import instruction_of
 from quorum.archive.reader.files import Place
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, parameters_of

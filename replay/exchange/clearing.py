@@ -29,7 +29,7 @@ from quorum.agents.common.money import (
 from quorum.agents.common.position import change_position
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.scan.layout import UNBOUNDED, Bounds
+from quorum.replay.exchange.watch import UNBOUNDED, Bounds
 from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.market_rules import day_offset_ns

@@ -18,7 +18,7 @@ from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, 
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
-from quorum.agents.scan.layout import UNBOUNDED
+from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import Deal

@@ -17,8 +17,8 @@ from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import exact
 from quorum.agents.common.snapshot import NEVER, pack, unpack
-from quorum.agents.scan.layout import UNBOUNDED, Watch
-from quorum.agents.scan.touch import first_touch
+from quorum.replay.exchange.watch import UNBOUNDED, Watch
+from quorum.replay.exchange.watch import first_touch
 from quorum.replay.exchange.bar_path import moment_of
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs

@@ -212,9 +212,10 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     the default of a book without voters."""
     bias_ttl_min: Minutes = 60
     """How long the result of a vote stays in force, in minutes."""
-    rule: Literal["ema_cross", "none", "portfolio_vote"] | Code = "ema_cross"
+    rule: Literal["ema_cross", "none", "portfolio_vote", "external"] | Code = "ema_cross"
     """The rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the vote alone
-    decides. With `portfolio_vote`, the voters answer with weights for all instruments."""
+    decides. With `portfolio_vote`, the voters answer with weights for all instruments. With `external`, another
+    program writes the topic `targets`."""
     settings: dict[str, Annotated[float, within(-1e15, 1e15)]] = msgspec.field(default={}, name="with")
     """Values for the parameters of the rule (`buy`) and of its indicators (`strength.period`)."""
     override_confidence: Share = 0.8
@@ -231,6 +232,11 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     flat_before_close_min: Annotated[int, within(1, 720)] | None = None
     """How long before the end of each trading day positions are closed, in minutes. It applies to instruments with a
     `calendar`. What the strategy still wants is entered again at the next open."""
+
+    @property
+    def is_hosted(self) -> bool:
+        """Whether Quorum runs the strategy."""
+        return self.rule not in ("none", "portfolio_vote", "external")
 
     @property
     def code(self) -> Code | None:

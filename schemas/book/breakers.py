@@ -29,8 +29,6 @@ class BreakerRow(NamedTuple):
     unit: str
     scope: Literal["book", "instrument"]
     """Whether it measures and blocks the whole book, or each instrument on its own."""
-    module: str = ""
-    """The file in `agents/risk/breakers/` whose `HANDLERS` run while the breaker is on, if it needs any."""
     action: BreakerAction = "stop"
     reset: Reset = "cooldown"
     setting: str = ""
@@ -40,14 +38,14 @@ class BreakerRow(NamedTuple):
 class BreakerSettings(Section, frozen=True, kw_only=True):
     """Circuit breakers. A breaker whose limit is null is off. No breaker blocks an exit or a stop."""
 
-    max_drawdown_pct: Annotated[Percent | None, BreakerRow("drawdown", " %", "book", "fills", reset="operator")] = None
+    max_drawdown_pct: Annotated[Percent | None, BreakerRow("drawdown", " %", "book", reset="operator")] = None
     """Maximum loss from the highest equity, in percent."""
-    max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", "fills", reset="day_end")] = (
+    max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end")] = (
         None
     )
     """Maximum loss since the calendar's last close (or else midnight UTC) or a later resume, in percent of equity."""
     max_rolling_loss_pct: Annotated[
-        Percent | None, BreakerRow("rolling_loss", " %", "book", "fills", action="alert", reset="day_end")
+        Percent | None, BreakerRow("rolling_loss", " %", "book", action="alert", reset="day_end")
     ] = None
     """Maximum loss from the highest equity of the last 24 hours, in percent."""
     max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
@@ -58,18 +56,18 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """Maximum fall from the high, or rise from the low, within `move_window_min`, in percent."""
     max_spread_bps: Annotated[BasisPoints | None, BreakerRow("spread", " bps", "instrument")] = None
     """Maximum spread between bid and ask, in basis points. It needs quotes."""
-    max_data_gap_s: Annotated[Seconds | None, BreakerRow("data_gap", " s", "instrument", "silence")] = None
+    max_data_gap_s: Annotated[Seconds | None, BreakerRow("data_gap", " s", "instrument")] = None
     """Maximum time without market data while the market is open, in seconds."""
-    max_slippage_bps: Annotated[BasisPoints | None, BreakerRow("slippage", " bps", "instrument", "slippage")] = None
+    max_slippage_bps: Annotated[BasisPoints | None, BreakerRow("slippage", " bps", "instrument")] = None
     """Maximum slippage of a fill, in basis points. It is measured from the order's trigger, its limit, or the price
     when it was sent."""
-    max_rejected_orders_pct: Annotated[Rate | None, BreakerRow("rejected_orders", " %", "book", "rates")] = None
+    max_rejected_orders_pct: Annotated[Rate | None, BreakerRow("rejected_orders", " %", "book")] = None
     """Maximum share of rejected orders among the last `rate_window`, in percent."""
     max_failed_votes: Annotated[Count | None, BreakerRow("model_outage", "", "book")] = None
     """Number of consecutive questions without a usable answer that trips the breaker."""
-    max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book", "rates")] = None
+    max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book")] = None
     """Maximum share of failed verdicts among the last `rate_window`, in percent."""
-    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", "rates", action="alert")] = (
+    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", action="alert")] = (
         None
     )
     """Maximum share of votes with disagreement among the last `rate_window`, in percent."""

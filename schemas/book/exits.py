@@ -14,7 +14,7 @@ class ExitRow(NamedTuple):
     """An exit: a function that moves the stop of a position, adds to it or closes it. Its setting has this row."""
 
     function: str
-    """`file.function` in `agents/strategy/`. It takes the open position and the setting's value, and yields moves."""
+    """`file.function` in `agents/goals/`. It takes the open position and the setting's value, and yields moves."""
     needs_stop: bool = False
     """Whether a book that uses it must set `strategy.stop_atr`, unless its own rule can set a stop."""
     plans_ahead: bool = False

@@ -15,8 +15,8 @@ from quorum.agents.common.accuracy import Accuracy, weights_of
 from quorum.agents.common.snapshot import NEVER, pack
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import OutcomesState
-from quorum.agents.voting import consensus
-from quorum.agents.voting.agent import Voting
+from quorum.agents.consensus import consensus
+from quorum.agents.consensus.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.market.ingestion import EXCERPT_CHARS, MAX_WAITING
+from quorum.agents.ingestion.texts import EXCERPT_CHARS, MAX_WAITING
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted

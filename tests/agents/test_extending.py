@@ -18,7 +18,7 @@ from deploy.reference import documents
 from quorum.agents.common.frame import Frame
 from quorum.agents.risk.breakers.board import breach
 from quorum.agents.strategy import exits as managing
-from quorum.agents.strategy.moves import ANY_PRICE, Tighten
+from quorum.agents.goals.moves import ANY_PRICE, Tighten
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError, StoppedError

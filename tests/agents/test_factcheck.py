@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.market.ingestion import MAX_REMEMBERED
+from quorum.agents.ingestion.texts import MAX_REMEMBERED
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from tests.agents.builders import BTC, ETH, clock, make_book, news, tweet

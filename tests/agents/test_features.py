@@ -29,11 +29,11 @@ from quorum.agents.common.snapshot import Reindex, pack
 from quorum.agents.desk import Desk
 from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.market.agent import Market as MarketAgent
-from quorum.agents.market.ingestion import window_move_pct
+from quorum.agents.ingestion.texts import window_move_pct
 from quorum.agents.series.evaluate import SHOWN, Interpreter
 from quorum.agents.series.graph import table_graph
 from quorum.agents.state.view import View
-from quorum.agents.voting.parts import _last_event
+from quorum.agents.consensus.parts import _last_event
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError

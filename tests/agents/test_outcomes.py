@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.state.voting import OutcomesState
-from quorum.agents.voting.outcomes import MAX_HORIZON_NS
+from quorum.agents.consensus.outcomes import MAX_HORIZON_NS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.events.verdicts import VerdictRequested

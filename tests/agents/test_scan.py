@@ -17,7 +17,7 @@ from quorum.agents.common.snapshot import NEVER, pack
 from quorum.agents.desk import Desk
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.rows import MAX_MARK_TICKS
-from quorum.agents.scan.touch import first_touch
+from quorum.replay.exchange.watch import first_touch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode

@@ -13,10 +13,10 @@ from random import Random
 from msgspec.structs import replace
 
 from quorum import rule
-from quorum.agents.core.targets import TargetsStated
 from quorum.indicators import adjusted_close, ema
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.targets import TargetsStated
 from quorum.strategies.host.loading import load_strategy
 from tests.core.runs import Replayed, replayed
 from tests.simulation.accounts import Violation

@@ -6,17 +6,18 @@ from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
 from quorum.agents.common.frame import BAR, QUOTE, Frame
-from quorum.agents.core.desk import Desk
-from quorum.agents.core.step import see, step
+from quorum.agents.desk import Desk
 from quorum.agents.series.define import Bar, Definition, rule
 from quorum.agents.series.portfolio import Day, portfolio
+from quorum.agents.step import see, step
 from quorum.connectors.files.calendars import with_calendars
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.moment_loop import MomentLoop
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.execution import OrderFilled
+from quorum.strategies.host.host import Host
 from tests.simulation.hostile import START, Row, frame_of
 
 E = TypeVar("E", bound=Event)
@@ -26,7 +27,8 @@ class Replayed:
     """A replay, and its log."""
 
     def __init__(self, book: Book, strategy: Definition, frame: Frame, exchange: SimulatedExchange) -> None:
-        self.book, self.frame, self.loop = book, frame, MomentLoop(book, strategy, exchange, self)
+        self.book, self.frame = book, frame
+        self.loop = Backtest(book, Data(()), None, exchange, self, host=lambda desk: Host(desk, strategy=strategy))
         self.entries: list[Event] = []
         self.events: list[Event] = []
 
@@ -66,7 +68,7 @@ class Replayed:
 
     def audited(self, restart_every: int) -> list[Event]:
         """Return the log that the journal alone gives, on a desk that is restored from a snapshot now and then."""
-        desk, rows = Desk(self.book), zip(*(column.tolist() for column in self.frame.columns), strict=True)
+        desk, rows = Desk(self.book), self.frame.rows()
         events: list[Event] = []
         for n, entry in enumerate(self.entries):
             while desk.seq < entry.seq - 1:

@@ -7,9 +7,9 @@ from random import Random
 from msgspec.structs import replace
 
 from quorum import LONG, Want
+from quorum.agents.breakers.windows import SLOTS, highest, remember
 from quorum.agents.common.frame import QUOTE
-from quorum.agents.core.breakers.windows import SLOTS, highest, remember
-from quorum.agents.core.state import Peaks
+from quorum.agents.state.trading import Peaks
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped

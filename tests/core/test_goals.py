@@ -10,7 +10,6 @@ from quorum import FLAT, LONG, SHORT, Bar, Want, rule
 from quorum.agents.common.frame import BAR
 from quorum.agents.series.define import Position, position
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
@@ -138,8 +137,3 @@ def test_hours_count_from_the_open_and_end_at_the_break() -> None:
     market = [Row(x + quarter, BAR, 0, x, x + quarter, (10, 11, 9, 10, 1e9, quarter)) for x in starts]
     done = replayed(daily_book("A", {"calendar": "XSHG"}, features={"bar_s": 3_600}), flip, market)
     assert [(each.occurred_at - midnight) / (4 * quarter) % 24 for each in done.of(OrderFilled)] == [10.5, 13, 14, 9.5]
-
-
-def test_a_setting_that_is_not_followed_is_refused() -> None:
-    with pytest.raises(BookError, match="confirm_above_notional"):
-        replayed(daily_book(risk={"confirm_above_notional": 1}), scripted(LONG), days(100))

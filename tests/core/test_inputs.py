@@ -9,13 +9,13 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import TRADE
-from quorum.agents.core.desk import Desk
-from quorum.agents.core.step import see, step
-from quorum.agents.core.targets import Leg, Levels, Target, TargetsStated
+from quorum.agents.desk import Desk
+from quorum.agents.step import see, step
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from tests.core.runs import at, daily_book, event
 
 A = "A/USD@x"

@@ -8,7 +8,7 @@ import pytest
 
 from quorum.agents.desk import Desk
 from quorum.agents.pipeline import HANDLERS
-from quorum.agents.voting.agent import Voting
+from quorum.agents.consensus.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.codec import encode

@@ -14,9 +14,9 @@ import numpy as np
 from msgspec.structs import asdict
 
 from quorum.agents.common.money import plain
-from quorum.agents.common.regime import REGIMES
+from quorum.agents.common.scorecards import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES
-from quorum.agents.voting.consensus import ACTIONS
+from quorum.agents.consensus.tally import ACTIONS
 from quorum.api.shared_results import Derived
 from quorum.display.formats import iso
 from quorum.reports.measures.calibration import Calibration, calibration_of

@@ -13,7 +13,7 @@ from typing import get_args
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.voting.prompt import digest_of
+from quorum.agents.consensus.prompt import digest_of
 from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.locate import find_files
 from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results

@@ -14,7 +14,7 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import Rates
 from quorum.agents.common.rejections import MAX_LAG_NS
-from quorum.agents.risk.expiry import spread_grids
+from quorum.reports.measures.price_samples import spread_grids
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument

@@ -15,7 +15,6 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, subtract, total
 from quorum.agents.common.rates import Rates, converted
-from quorum.agents.scan.marks import MarkedSpan
 from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
@@ -95,7 +94,7 @@ class Marking:
 
 
 def marked_equity(
-    events: Iterable[EquityMarked | MarkedSpan | PositionChanged],
+    events: Iterable[EquityMarked | PositionChanged],
     book: Book,
     first_clock: int,
     priced: Priced,
@@ -110,7 +109,7 @@ def marked_equity(
         if isinstance(e, PositionChanged):
             unmarked = positions[e.instrument] = e
             continue
-        at, values = (e.times, e.equities()) if isinstance(e, MarkedSpan) else ([_minute(e)], [e.equity])
+        at, values = [_minute(e)], [e.equity]
         if (first := bisect_right(at, start)) < len(at):
             times += at[first:]
             equity += map(float, islice(values, first, None))

@@ -16,10 +16,9 @@ import pyarrow.parquet as pq
 from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.risk.expiry import spread_grids
 from quorum.reports.measures.instrument_rows import ByInstrument
 from quorum.reports.measures.late_bars import LateBars
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.storage.rundir import Prices
 from quorum.storage.spool import Column
@@ -118,3 +117,11 @@ class PriceSampler:
             table, path, compression=coded, use_dictionary=[*coded], write_statistics=False, store_schema=False
         )
         return {name: found[name] for name in sorted(found) if len(found[name][0])}
+
+
+SPREAD_BARS, SPREAD_HOURS = 30, 96
+
+
+def spread_grids(bar_ns: int) -> tuple[tuple[int, int], ...]:
+    """Return when the spread is measured before a roll: steps in ns, each with the number of times that it is taken."""
+    return (bar_ns, SPREAD_BARS), (60 * NS_PER_MIN, SPREAD_HOURS if bar_ns < NS_PER_DAY else 0)

@@ -15,10 +15,8 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.common.money import subtract
-from quorum.agents.common.rejections import VETOED, When, proposed_again
-from quorum.agents.market.actions import NOT_APPLIED
-from quorum.agents.strategy.ladders import STOP_WAITS
-from quorum.agents.strategy.rule import NOT_SHORTABLE
+from quorum.agents.common.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
+from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.display.formats import iso, moment
 from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import Projection

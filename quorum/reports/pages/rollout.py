@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.rollout.agent import successor_of
+from quorum.agents.rollout.stages import successor_of
 from quorum.agents.rollout.record import TrackRecord, accuracy_of
 from quorum.display.formats import moment
 from quorum.reports.explain.describe import STAGES, describe

@@ -15,7 +15,7 @@ import numpy as np
 
 from quorum.agents.common.frame import TRADE, WIDTH, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.state.market import bars_needed
+from quorum.agents.ingestion.indicators import bars_needed
 from quorum.archive.layout import MARKET_KINDS
 from quorum.archive.reader.archive import Input, open_archive
 from quorum.reports.timeline.timeline import Timeline, seq_of

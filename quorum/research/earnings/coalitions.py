@@ -22,7 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.money import CENT, COST_STEP, add, divide, exact, multiply, plain, quantize, subtract, total
-from quorum.agents.voting.screen import ends_question
+from quorum.agents.consensus.screen import ends_question
 from quorum.archive.reader.files import Place
 from quorum.display.formats import moment
 from quorum.replay.backtest import backtest

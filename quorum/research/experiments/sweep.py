@@ -21,8 +21,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.position import OpenTrade
-from quorum.agents.scan.marks import MarkedSpan
-from quorum.agents.voting.prompt import instruction_of
+from quorum.agents.consensus.prompt import instruction_of
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.archive.reader.series import may_read_series
 from quorum.replay.backtest import Backtest, Data, check_bars
@@ -297,7 +296,7 @@ class SweepLog:
 
     def __init__(self) -> None:
         """Create an empty log."""
-        self.accounts: list[EquityMarked | MarkedSpan | PositionChanged] = []
+        self.accounts: list[EquityMarked | PositionChanged] = []
         """Equity marks and changes of positions, in order."""
         self.counts = Counter[type[Event]]()
         self.first_clock = 0

@@ -24,8 +24,8 @@ from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.pipeline import HANDLERS
 from quorum.agents.series import bars as b
 from quorum.agents.state.view import View
-from quorum.agents.voting import questions
-from quorum.agents.voting.agent import Voting
+from quorum.agents.consensus import questions
+from quorum.agents.consensus.agent import Voting
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.settings import Sources

@@ -12,7 +12,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.voting.prompt import digest_of, instruction_of
+from quorum.agents.consensus.prompt import digest_of, instruction_of
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.mask import as_shown, relabeled
 from quorum.connectors.voters import computed

@@ -8,9 +8,9 @@ import numpy as np
 
 from quorum.agents.common.calendar import Calendar, weekday_of
 from quorum.agents.common.periods import period_of_bars
-from quorum.agents.core.state import Candle
 from quorum.agents.series.dates import date_fields, trading_days
 from quorum.agents.series.define import Bar
+from quorum.agents.state.trading import Candle
 from quorum.schemas.zones import DAY_S, HOUR_S
 
 DAYS_AT_ONCE = 512

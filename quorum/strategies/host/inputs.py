@@ -11,13 +11,15 @@ from math import nan
 from typing import Any
 
 from quorum.agents.common.money import CONTEXT
-from quorum.agents.core.desk import Desk, Holding
-from quorum.agents.core.ingestion.bars import extend
-from quorum.agents.core.ingestion.corporate_actions import is_delisted
-from quorum.agents.core.state import Candle
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.bars import extend
+from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.ingestion.text_window import tone
 from quorum.agents.series.define import Bar, Definition, Position, Series, across, valued
 from quorum.agents.series.dividends import Reinvested, reinvested
 from quorum.agents.series.graph import ALL, OWN, Builder, Input, with_settings
+from quorum.agents.series.quoted import QUOTED, of_quote
+from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.events.actions import ActionApplied
 from quorum.strategies.host.bar_dates import BarMaker
@@ -45,8 +47,11 @@ class Inputs:
         self.indicators = Indicators(
             graph.nodes, len(graph.timeframes), sorted(range(len(names)), key=names.__getitem__)
         )
-        if any(node.kind == "column" and node.name in ("sentiment", "texts") for node in graph.nodes):
-            raise ValueError("the reconciling core does not vet texts yet, so it has no `sentiment` and no `texts`")
+        self._tones = [
+            (n, x) for n, x in enumerate(graph.nodes) if x.kind == "column" and x.name in ("texts", "sentiment")
+        ]
+        self._rows_read = dict.fromkeys(graph.series, 0)
+        """Of each series in an archive."""
         self.shares = [1.0] * len(names)
         """By instrument, how many shares one has become."""
         self.histories = [each for each in self.arguments.values() if isinstance(each, Histories)]
@@ -122,7 +127,7 @@ class Inputs:
 
     def update(self, bars: Bars) -> None:
         """Take in a round of bars."""
-        if self._position or self._series or self.histories:
+        if self._position or self._series or self._tones or self.histories:
             for timeframe, k, bar in bars:
                 self._give(timeframe, k, bar)
         for stage in self.indicators.stages:
@@ -136,7 +141,12 @@ class Inputs:
         for n, node in self._series:
             if node.timeframe == timeframe:
                 _, value = self._published.get((node.name, k), (0, self.graph.series[node.name]))
+                if node.name in QUOTED and (quote := self._desk.listed[k].market.quote):
+                    value = of_quote(node.name, quote)
                 values[slot(Input(n), k)] = nan if value is None else float(value)
+        for n, node in self._tones:
+            if node.timeframe == timeframe:
+                values[slot(Input(n), k)] = float(tone(self._desk, self._desk.listed[k].name)[node.name == "sentiment"])
         if self._position and not timeframe:
             values[slot(self._position, k)] = self._position_of(k, values[slot(self._position, k)], bar)
         for each in self.histories if timeframe == self.timeframe else ():
@@ -144,7 +154,7 @@ class Inputs:
                 each.append(self.symbols[k], bar)
 
     def _position_of(self, k: int, before: Position, bar: Bar) -> Any:
-        holding, shares = self._desk.listed[k], self.shares[k]
+        holding, shares = self._desk.listed[k].trading, self.shares[k]
         if (trade := holding.trade) is None:
             return Position()
         with localcontext(CONTEXT):
@@ -160,6 +170,14 @@ class Inputs:
         return valued.function(bar, held, minute, self._desk.bar_s / 60)
 
     # Everything else
+
+    def read_archive(self, now: int) -> None:
+        """Take the numbers of an archive's series that were observed by now."""
+        for name, row in self._rows_read.items():
+            if (rows := self._desk.series.get(name)) is not None:
+                self._rows_read[name] = end = int(rows.observed_at.searchsorted(now, "right"))
+                for i in range(row, end):
+                    self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))
 
     def publish(self, name: str, k: int, about: int, value: float) -> None:
         """Take a number of a series for an instrument, or for all if `k` is negative. The newest time counts."""

@@ -4,19 +4,25 @@ from __future__ import annotations
 
 import linecache
 import sys
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 from types import ModuleType
 
+from quorum.agents.indicators import ema
 from quorum.agents.series.define import Definition
 from quorum.agents.series.loading import rule_in
 from quorum.connectors.files.consent import guard_keys
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.strategies.library import library
 
+Load = Callable[[Code], Mapping[str, object]]
 
-def load_strategy(code: Code) -> Definition:
-    """Return a file's rule or portfolio. The file runs anew each time, so no run sees the globals of another.
 
-    Raises BookError unless it marks exactly one function, and whatever the file itself raises.
+def load_file(code: Code) -> Mapping[str, object]:
+    """Return what a file defines. The file runs anew each time, so no run sees the globals of another.
+
+    Raises whatever the file itself raises.
     """
     if code not in library().values():
         guard_keys(code)
@@ -25,4 +31,15 @@ def load_strategy(code: Code) -> Definition:
     # Tracebacks and debuggers then show the text that runs, even if the file has been edited since.
     linecache.cache[code.file] = len(code.source), None, code.source.splitlines(keepends=True), code.file
     exec(compile(code.source, code.file, "exec", dont_inherit=True), vars(module))  # noqa: S102 - that is the point
-    return rule_in(code, vars(module))
+    return vars(module)
+
+
+def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
+    """Return the rule or the portfolio that Quorum runs for a book. Raises BookError unless its file marks one."""
+    if code := book.strategy.code:
+        return rule_in(code, load(code))
+    if book.strategy.rule != "ema_cross":
+        return None
+    cross = rule_in(code := library()["ema_cross"], load(code))
+    cross.function.__defaults__ = ema(book.features.ema_fast), ema(book.features.ema_slow)
+    return replace(cross, reenters=book.strategy.mode != "advisory")  # the desk then waits for a new vote

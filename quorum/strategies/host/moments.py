@@ -6,8 +6,8 @@ from collections.abc import Iterable, Iterator
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.core.desk import Desk, Holding
-from quorum.agents.core.state import Candle
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_S
 
 LONGEST_WAIT_S = 30

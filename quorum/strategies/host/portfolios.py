@@ -10,14 +10,14 @@ from typing import Any
 
 from quorum.agents.common.money import CONTEXT
 from quorum.agents.common.periods import MONTH_S, WEEK_S
-from quorum.agents.core.desk import Desk, Holding
-from quorum.agents.core.ingestion.bars import period_of
-from quorum.agents.core.ingestion.corporate_actions import is_delisted
-from quorum.agents.core.targets import Target
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.bars import period_of
+from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.series.define import Want
 from quorum.agents.series.graph import ALL, Input
 from quorum.agents.series.portfolio import ROUNDING, Day, PortfolioDefinition
 from quorum.schemas.base import NS_PER_S, base_of
+from quorum.schemas.events.targets import Target
 from quorum.schemas.zones import DAY_S
 from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.moments import Closed

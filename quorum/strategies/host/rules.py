@@ -8,19 +8,19 @@ from operator import attrgetter
 from typing import Any
 
 from quorum.agents.common.position import sign
-from quorum.agents.core.desk import Desk, Holding
-from quorum.agents.core.goals.adoption import SAME, contradiction
-from quorum.agents.core.targets import Target
+from quorum.agents.common.rejections import NOT_SHORTABLE
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.series.define import Bar, Definition, Want
 from quorum.agents.series.graph import ALL, Input, is_record
 from quorum.agents.series.score import in_words
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.targets import Target
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS, MIN_PRICE, as_name
 from quorum.strategies.host.history import Histories
 from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.wants import MAX_LEGS, AnswerError, checked, leg_of
 
-NOT_SHORTABLE = "its short is left out, since the instrument is not shortable"
 _SIDES = {1: "long", -1: "short", 0: "flat"}
 _ORDER = attrgetter("position", "limit", "trigger")
 
@@ -56,6 +56,8 @@ class Rule:
                     self._shown[label] = indicators.slot(each._replace(node=node), k)
 
         self._standing: list[Standing] = []
+        self._must_state = True
+        """Whether the desk is owed a target even if the answer is `last`: at first, and live when a lock has ended."""
         self._is_ready = self._may_lapse = self._has_traded = False
         self._locked = 0
         """A side whose trade has ended. It counts as flat until the rule has returned something else."""
@@ -66,6 +68,8 @@ class Rule:
         """Call the rule. Return its target if that has changed. Raises AnswerError, or whatever the rule raises."""
         if not (self._is_ready or self._becomes_ready()):
             return None
+        if len(self._holding.listings) > 1:
+            self._holding = self._holding.trading
         if self._holding.filled_at != self._filled_at or self._holding.ending != self._ending:
             self._follow_desk()
         has_lapsed, values = self._may_lapse and self._count_bar(), self._values
@@ -74,6 +78,8 @@ class Rule:
             answer, values[self._state] = answer
         if answer is None or (isinstance(answer, (float, int)) and answer == values[self._last]):
             self._locked = 0
+            if self._must_state and not self._standing:
+                return self._restate(0.0)
             return self._target("an order has lapsed") if has_lapsed else None
         if self._locked and type(answer) is Want and answer.position * self._locked > 0.0:
             return None
@@ -96,9 +102,11 @@ class Rule:
             self._standing = [
                 each for each in self._standing if each.want.position and sign(each.want.position) in sides
             ]
-            is_final = not self._definition.reenters and ending.why in ("stop", "take-profit", "time limit")
+            is_final = not self._definition.reenters and ending.why in ("stop", "take-profit", "time limit", "exit")
+            is_final |= ending.why in ("refused", "manual") and self._desk.book.strategy.mode == "advisory"
             if not self._standing:
-                self._locked = ending.side if is_final or ending.why == "refused" else 0
+                self._locked = ending.side if is_final else 0
+                self._must_state |= self._desk.awaits_answers
                 self._minutes, self._until = 0.0, 0
         if holding.goal.timed_side not in (0, holding.goal.side):
             self._minutes, self._until = 0.0, 0
@@ -160,7 +168,7 @@ class Rule:
             self._locked = 0
         elif not (wants := [want for want in wants if want.position * self._locked < 0.0]):
             return None
-        if not self._holding.instrument.shortable and any(want.position < 0.0 for want in wants):
+        if not self._holding.is_shortable and any(want.position < 0.0 for want in wants):
             wants, note = [want for want in wants if want.position > 0.0] or [Want(0.0)], NOT_SHORTABLE
         rests = any(want.limit or want.trigger for want in wants)
         is_same = wants == [each.want for each in self._standing] and not (rests and self._has_traded)
@@ -198,11 +206,11 @@ class Rule:
         return standing
 
     def _target(self, why: str) -> Target:
-        shares, values = self._inputs.shares[self._holding.index], self._values
+        shares, values, self._must_state = self._inputs.shares[self._holding.index], self._values, False
         legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self._standing])
         if problem := contradiction(legs):
             raise AnswerError(f"the rule returned {problem}")
         shown = in_words([(name, values[slot]) for name, slot in self._shown.items()])
         why = f"{why}; {shown}" if why and shown else why or shown
         reason = f"{self._definition.name} wants {_SIDES[sign(values[self._last])]}{': ' if why else ''}{why}"
-        return Target(instrument=self._holding.name, legs=legs, until=self._until, reason=reason[:MAX_NOTE_CHARS])
+        return Target(instrument=self._holding.lead.name, legs=legs, until=self._until, reason=reason[:MAX_NOTE_CHARS])

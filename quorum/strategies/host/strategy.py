@@ -2,54 +2,78 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
-from quorum.agents.core.breakers.timetable import NOT_CURRENT
-from quorum.agents.core.desk import Desk
-from quorum.agents.core.goals.restating import spread_of
-from quorum.agents.core.targets import Target, TargetsStated
+from quorum.agents.breakers.timetable import NOT_CURRENT
+from quorum.agents.common.frame import EVERY_INSTRUMENT
+from quorum.agents.desk import Desk
+from quorum.agents.goals.restating import spread_of
 from quorum.agents.series.define import Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
 from quorum.display.formats import moment
-from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.base import MARKET, NS_PER_S, Event
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.events.targets import Target, TargetsStated
 from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.moments import Closed, Moments
 from quorum.strategies.host.portfolios import Portfolio
 from quorum.strategies.host.rules import Rule
 
+Journal = Callable[[TargetsStated], None]
+
 
 class StrategyHost:
     """Runs one book's strategy."""
 
-    def __init__(self, desk: Desk, strategy: Definition, journal: Callable[[TargetsStated], None]) -> None:
-        """`journal` must have the desk apply an answer before it returns. Raises as `Inputs` does."""
-        self._desk, self._journal, self.inputs = desk, journal, Inputs(desk, strategy)
+    def __init__(self, desk: Desk, strategy: Definition) -> None:
+        """Raise as `Inputs` does."""
+        self._desk, self.inputs = desk, Inputs(desk, strategy)
         self._portfolio = Portfolio(desk, strategy, self.inputs) if isinstance(strategy, PortfolioDefinition) else None
         self._rules = [] if self._portfolio else [Rule(desk, each, strategy, self.inputs) for each in desk.listed]
         self._successors = [desk.holdings[name] for name in desk.predecessors]
         """The futures that have not taken over yet."""
-        self._is_idle = [not each.instrument.traded or each in self._successors for each in desk.listed]
+        self._is_idle = [
+            not each.instrument.traded or each.lead is not each or each in self._successors for each in desk.listed
+        ]
         self._dividends: list[ActionApplied] = []
         """Those that have come after a bar which the strategy has not seen yet."""
         self.moments = Moments(desk, compares=bool(self._portfolio or self.inputs.is_aligned))
 
-    def answer(self, closed: Closed, now: int) -> None:
+    def answer(self, closed: Closed, now: int, journal: Journal) -> None:
         """Take the bars that have closed at a moment, once the desk has seen them all, or none at `moments.due`.
 
         Whatever the strategy raises is passed on, with a note that names the bar.
         """
+        if self.inputs.graph.series:
+            self.inputs.read_archive(now)
         if self._successors:
             self._follow_rolls()
         is_alone = len(self._is_idle) == len(closed) == 1
         for period in (closed,) if is_alone else self.moments.complete(closed, now):
-            self._take(period, now)
+            self._take(period, now, journal)
             if self._portfolio:
-                self._rebalance(self._portfolio, period, now)
+                self._rebalance(self._portfolio, period, now, journal)
             while self._dividends:
                 self.inputs.follow_action(self._dividends.pop(0))
 
-    def follow_action(self, action: ActionApplied) -> None:
+    def follow(self, entry: Event, events: Sequence[Event]) -> None:
+        """Follow corporate actions and published numbers."""
+        if type(entry) is ActionTaken:
+            for action in events:
+                if isinstance(action, ActionApplied):
+                    self._follow_action(action)
+        elif isinstance(entry, (SeriesPublished, FundingSettled)) and entry.name in self.inputs.graph.series:
+            holding, value = (
+                self._desk.holdings.get(entry.key),
+                entry.rate if isinstance(entry, FundingSettled) else entry.reading,
+            )
+            if holding or entry.key == MARKET:
+                self.inputs.publish(
+                    entry.name, holding.index if holding else EVERY_INSTRUMENT, entry.occurred_at, value
+                )
+
+    def _follow_action(self, action: ActionApplied) -> None:
         """Follow a corporate action. In Tokyo, an ex-date begins while the last bar still waits for New York's."""
         holding, waiting = self._desk.holdings[action.instrument], self.moments.bars
         if holding in waiting and action.action == "dividend":
@@ -59,7 +83,7 @@ class StrategyHost:
             waiting[holding] = waiting[holding].of_shares(action.old_shares / action.new_shares)
         self.inputs.follow_action(action)
 
-    def _take(self, period: Closed, now: int) -> None:
+    def _take(self, period: Closed, now: int, journal: Journal) -> None:
         """Update the inputs with the bars of a period, and let the rules answer."""
         inputs = self.inputs
         for bars in inputs.rounds(period):
@@ -74,16 +98,16 @@ class StrategyHost:
                 error.add_note(self._where(period, k))
                 raise
             if targets:
-                self._state(sorted(targets, key=lambda each: each.instrument), now)
+                self._state(sorted(targets, key=lambda each: each.instrument), now, journal)
 
-    def _rebalance(self, portfolio: Portfolio, period: Closed, now: int) -> None:
+    def _rebalance(self, portfolio: Portfolio, period: Closed, now: int, journal: Journal) -> None:
         try:
             targets = portfolio.answer(period)
         except Exception as error:
             error.add_note(self._where(period, None))
             raise
         if targets is not None:
-            self._state(targets, now)
+            self._state(targets, now, journal)
 
     def _where(self, period: Closed, k: int | None) -> str:
         name = "" if k is None else f" of {self._desk.listed[k].name}"
@@ -97,9 +121,9 @@ class StrategyHost:
             self.inputs.follow_roll(old.index, new.index, spread_of(old, new))
             self._rules[new.index].take_over(self._rules[old.index], spread_of(old, new))
 
-    def _state(self, targets: list[Target], now: int) -> None:
+    def _state(self, targets: list[Target], now: int, journal: Journal) -> None:
         book, seq, portfolio = self._desk.book.name, self._desk.seq, self._portfolio
-        self._journal(
+        journal(
             TargetsStated(
                 id=f"{book}/targets/{seq}",
                 key=book,

@@ -7,8 +7,8 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.core.targets import Leg, Levels
 from quorum.agents.series.define import REMOVE, Want
+from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
 
 MAX_MINUTES = 10_000_000

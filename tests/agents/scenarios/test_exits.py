@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.state.strategy import ManagedPosition
-from quorum.agents.strategy.moves import ANY_PRICE, Close, Move, Reduce, Tighten
+from quorum.agents.goals.moves import ANY_PRICE, Close, Move, Reduce, Tighten
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings

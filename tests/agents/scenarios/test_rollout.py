@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rollout.agent import successor_of
+from quorum.agents.rollout.stages import successor_of
 from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of, objection
 from quorum.agents.running import RunningBook
 from quorum.reports.explain.describe import describe

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.voting.weights import agreed, feasible
+from quorum.agents.consensus.weights import agreed, feasible
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered
 from quorum.schemas.base import Event

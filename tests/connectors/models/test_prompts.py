@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.voting.prompt import instruction_of
+from quorum.agents.consensus.prompt import instruction_of
 from quorum.connectors.models.prompt_lines import horizon
 from quorum.connectors.models.prompts import ALL_TEXTS_CHARS, SOURCE_CHARS, TEXT_CHARS, quoted, render, sent_sha256
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S

@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from benchmarks.stubmodel import stub_model
-from quorum.agents.voting.prompt import instruction_of
+from quorum.agents.consensus.prompt import instruction_of
 from quorum.schemas.codec import encode
 from tests.replay.cassettes import bars, book, record
 

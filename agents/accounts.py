@@ -1,0 +1,160 @@
+"""Keeps the accounts: cash, positions at average cost, realized PnL and fees. All amounts are exact decimals.
+
+In each currency, cash equals starting cash + realized PnL - fees - the cost of the open positions, to the last digit.
+A position that was bought with exchanged cash has its cost in the book's currency; see docs/currencies.md.
+"""
+
+from __future__ import annotations
+
+from decimal import Context, Decimal
+from typing import Any
+
+from quorum.agents.common.actions import book_action
+from quorum.agents.common.money import CONTEXT, ZERO, plain
+from quorum.agents.common.position import change_position
+from quorum.agents.common.rates import converted
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Balance, Purchase
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.events.accounting import Booked, EquityMarked, PositionChanged
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled
+
+AVERAGE = Context(prec=20, rounding=CONTEXT.rounding)
+"""For average prices: with 20 digits, the average times the quantity gives the cost to the cent."""
+
+
+def is_repeated(desk: Desk, event: Booking) -> bool:
+    """Return whether a fill or a payment has been seen before, and remember it."""
+    seen = desk.accounts.fills if type(event) is OrderFilled else desk.accounts.payments
+    if event.id in seen.booked:
+        return True
+    seen.add(event)
+    return False
+
+
+def book(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
+    """Book a fill, a payment or an adjustment. If that ends a round trip, return its PnL after fees."""
+    if isinstance(event, OrderFilled):
+        change, fee, reason = event.quantity if event.side == "buy" else -event.quantity, event.fee, None
+        holding.filled_at = desk.now
+    elif isinstance(event, FundingPaid):
+        return _settle(desk, holding, event, event.id, event.amount, -event.amount, ZERO, event.reason or "funding")
+    else:
+        change, fee, reason = event.quantity, ZERO, event.reason
+    paid = change * event.price * holding.instrument.multiplier
+    realised = change_position(holding.position, change, paid)
+    return _settle(desk, holding, event, event.order or event.id, paid, realised, fee, reason)
+
+
+def book_corporate_action(desk: Desk, holding: Holding, action: ActionApplied) -> Decimal | None:
+    """Like `book`. A dividend is realized PnL, and shares that a split or a delisting takes are sold without a fee."""
+    if not action.held:
+        return None
+    realised = book_action(holding.position, action)
+    return _settle(desk, holding, action, action.id, -action.cash, realised, ZERO, action.action)
+
+
+def _settle(
+    desk: Desk,
+    holding: Holding,
+    event: Event,
+    order: str,
+    paid: Decimal,
+    realised: Decimal,
+    fee: Decimal,
+    reason: Booked | None,
+) -> Decimal | None:
+    """Book what an event has paid and realized in the quote currency, and publish the position and the accounts."""
+    accounts, position, rate = desk.accounts, holding.position, None
+    currency = (type(event) is FundingPaid and event.currency) or desk.rates.foreign.get(holding.index, "")
+    if currency in accounts.balances:
+        stated = event.rate if type(event) is OrderFilled else None  # the book may learn of a fill a bar later
+        rate = plain(stated or desk.rates.of(currency, desk.pair_prices()))
+        realised, fee = _pay_abroad(desk, holding, currency, rate, paid, realised, fee)
+    else:
+        accounts.cash -= paid + fee
+    accounts.realised += realised
+    accounts.fees += fee
+    desk.active[holding.name] = None
+    units = position.quantity * holding.instrument.multiplier
+    changed = desk.emit(
+        PositionChanged,
+        holding.name,
+        event.id,
+        instrument=holding.name,
+        order=order,
+        quantity=plain(position.quantity),
+        average_price=plain(AVERAGE.divide(position.cost, units)) if units else ZERO,
+        realised_pnl=plain(realised),
+        fee=plain(fee),
+        cash=plain(desk.cash()),
+        total_realised_pnl=plain(accounts.realised),
+        total_fees=plain(accounts.fees),
+        reason=reason,
+        **(_currencies(desk, holding, rate) if accounts.balances else {}),
+    )
+    return holding.round_trip.book(changed)
+
+
+def _pay_abroad(
+    desk: Desk, holding: Holding, currency: str, rate: Decimal, paid: Decimal, realised: Decimal, fee: Decimal
+) -> tuple[Decimal, Decimal]:
+    """Pay from a foreign balance. Return the PnL and the fee in the book's currency."""
+    accounts, before, (exchanged, gain) = (
+        desk.accounts,
+        desk.accounts.balances[currency],
+        _exchange(desk, holding, rate),
+    )
+    cash, earned = before.cash + exchanged - paid - fee, realised - fee
+    realised, fee = converted(realised, rate) + gain, converted(fee, rate)
+    if desk.rates.exchanges:
+        accounts.cash += realised - fee
+        accounts.balances[currency] = Balance(cash - earned)
+    else:
+        accounts.balances[currency] = Balance(cash, before.earned + earned, before.booked + realised - fee)
+    return realised, fee
+
+
+def _exchange(desk: Desk, holding: Holding, rate: Decimal) -> tuple[Decimal, Decimal]:
+    """Exchange cash for the change in a position's cost. Return the foreign amount, and the gain on the rate."""
+    if holding.index not in desk.rates.bought_outright:
+        return ZERO, ZERO
+    before = desk.accounts.purchases.pop(holding.name, Purchase())
+    after, gain = before.resized(holding.position.cost - desk.rates.financed(holding.index, holding.position), rate)
+    if after.cost:
+        desk.accounts.purchases[holding.name] = after
+    desk.accounts.cash -= after.paid - before.paid
+    return after.cost - before.cost, gain
+
+
+def _currencies(desk: Desk, holding: Holding, rate: Decimal | None) -> dict[str, Any]:
+    """Return the fields of `PositionChanged` that only a book with several currencies has."""
+    accounts, purchase = desk.accounts, desk.accounts.purchases.get(holding.name)
+    cash = {desk.rates.home: accounts.cash} | {currency: each.cash for currency, each in accounts.balances.items()}
+    return {
+        "rate": rate,
+        "balances": {currency: plain(cash[currency]) for currency in sorted(cash)},
+        "entry_rate": purchase and plain(AVERAGE.divide(purchase.paid, purchase.cost)),
+    }
+
+
+def mark_equity(desk: Desk) -> None:
+    """Publish the book's equity, except at the first clock tick, and ask for the next multiple of `mark_every_min`."""
+    accounts, every = desk.accounts, desk.book.mark_every_min * NS_PER_MIN
+    if accounts.mark_at:
+        cash, values = desk.cash(), [desk.value(desk.holdings[name]) for name in desk.active]
+        equity = sum(values, cash)
+        desk.emit(
+            EquityMarked,
+            desk.book.name,
+            desk.cause,
+            equity=plain(equity),
+            cash=plain(cash),
+            unrealised_pnl=plain(equity - desk.book.cash - accounts.realised + accounts.fees),
+            realised_pnl=plain(accounts.realised),
+            fees=plain(accounts.fees),
+            gross_exposure=plain(sum(map(abs, values), ZERO)),
+        )
+    accounts.mark_at = (desk.now // every + 1) * every
+    desk.wake(accounts.mark_at)

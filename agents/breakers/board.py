@@ -1,0 +1,127 @@
+"""Opens and resets breakers as the table in `schemas.book.breakers` says."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Constraint
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.breakers import EFFECTS, measured
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+from quorum.schemas.fields import as_name
+
+
+def measure(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
+    """Note a value. If it is above the limit of a breaker that is on, that trips at the end of the moment.
+
+    An open breaker is extended only once its time is up, so that a lasting condition causes no flood of events.
+    """
+    limit, scope = desk.book.breakers.limit(name), holding or desk.breakers
+    if limit is None or value <= limit:
+        return
+    if name in scope.constraints:
+        scope.constraints[name] = replace(scope.constraints[name], last_breach=(_until(desk, name), float(value)))
+    else:
+        scope.breaches[name] = max(float(value), scope.breaches.get(name, 0.0))
+        _touch(desk, holding)
+
+
+def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
+    """Count an event towards a rate. The rate is that of a full window, or the first failure would be 100 %."""
+    if desk.book.breakers.limit(name):
+        latest, window = desk.breakers.samples.setdefault(name, []), desk.book.breakers.rate_window
+        latest.append(is_bad)
+        del latest[:-window]
+        if is_bad:
+            measure(desk, name, 100 * latest.count(True) / window)
+
+
+def count_streak(desk: Desk, name: str, *, is_bad: bool) -> None:
+    """Extend or end a streak. One that reaches its limit trips, and starts again."""
+    if limit := desk.book.breakers.limit(name):
+        streaks = desk.breakers.streaks
+        streaks[name] = streaks.get(name, 0) + 1 if is_bad else 0
+        if streaks[name] >= limit:
+            trip(desk, name, float(streaks.pop(name)))
+
+
+def trip_breached(desk: Desk, holding: Holding | None = None) -> None:
+    """Trip the breakers of an instrument or of the book whose limits this moment has broken."""
+    breaches = (holding or desk.breakers).breaches
+    for name in sorted(breaches):
+        trip(desk, name, breaches.pop(name), holding)
+
+
+def _until(desk: Desk, name: str) -> int:
+    settings = desk.book.breakers
+    ends = {"cooldown": desk.now + settings.cooldown_min * NS_PER_MIN, "day_end": desk.day_end()}
+    return ends.get(settings.reset(name) or "", NEVER)
+
+
+def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
+    """Open a breaker on an instrument or on the whole book, or extend it if it is open."""
+    is_new = name not in (holding or desk.breakers).constraints
+    tripped = _open(desk, name, holding, _until(desk, name), value)
+    if is_new:
+        text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.action]}"
+        desk.alert("critical" if tripped.action == "close" else "warning", text, tripped.key)
+
+
+def halt(desk: Desk, key: str, problem: str) -> None:
+    """Block all entries after a fault, until an operator resumes the book. Stops and exits still work."""
+    desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key)
+    if "invariant" not in desk.breakers.constraints:
+        _open(desk, "invariant", None, NEVER)
+
+
+def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
+    """Block all entries with a breaker that has no limit. If it is open already, the longer halt counts."""
+    before = desk.breakers.constraints.get(name)
+    _open(desk, name, None, max(until, before.until if before else 0), reason=as_name(reason) if reason else "")
+
+
+def _open(
+    desk: Desk, name: str, holding: Holding | None, until: int, value: float = 0.0, reason: str = ""
+) -> BreakerTripped:
+    action, limit = desk.book.breakers.action(name), float(desk.book.breakers.limit(name) or 0)
+    (holding or desk.breakers).constraints[name] = Constraint("breaker", action, until)
+    desk.wake(until, holding)
+    key, until = _touch(desk, holding), 0 if until == NEVER else until
+    return desk.emit(
+        BreakerTripped, key, desk.cause, rule=name, limit=limit, value=value, until=until, action=action, reason=reason
+    )
+
+
+def reset(desk: Desk, name: str, holding: Holding | None, reason: str) -> None:
+    """Close an open breaker."""
+    action = (holding or desk.breakers).constraints.pop(name).action
+    if name == "drawdown":  # a flat book would never get back within the limit
+        desk.breakers.peak = desk.breakers.equity
+    desk.emit(BreakerReset, _touch(desk, holding), desk.cause, rule=name, reason=reason, action=action)
+
+
+def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
+    """Reset the breakers of an instrument or of the book whose time is up, unless they have reason to stay open."""
+    for name, constraint in list((holding or desk.breakers).constraints.items()):
+        if constraint.until > desk.now:
+            if holding:
+                desk.wake(constraint.until, holding)
+        elif constraint.last_breach[0] > desk.now:
+            _open(desk, name, holding, *constraint.last_breach)
+        elif constraint.action == "close" and (holding.name in desk.active if holding else desk.active):
+            until = desk.now + desk.book.breakers.cooldown_min * NS_PER_MIN
+            _open(desk, name, holding, until, reason="a position is still closing")
+        else:
+            reset(desk, name, holding, "new_day" if desk.book.breakers.reset(name) == "day_end" else "cooldown")
+
+
+def _touch(desk: Desk, holding: Holding | None) -> str:
+    """Decide again on what a breaker covers, and return its key."""
+    if holding:
+        desk.touch(holding)
+        desk.touch(holding.trading)
+        return holding.name
+    desk.touch_all()
+    return desk.book.name

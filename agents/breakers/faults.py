@@ -1,0 +1,110 @@
+"""Recognizes broken accounts, and reports that break the executor's contract. An empty string means no problem."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from decimal import Decimal
+
+from quorum.agents.breakers import board
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.order import SIGN
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Order
+from quorum.schemas.events.execution import EXTERNAL, Booking, FundingPaid, OrderFilled, forced_by
+from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
+
+MAX_REFUSED_STOPS = 3
+MOST_MOVE = 2
+"""Largest ratio between a fill's price and the recent prices, in either direction."""
+
+
+def unbookable(desk: Desk, holding: Holding, event: Booking) -> str:
+    """Return why a fill or a payment must not be booked."""
+    if isinstance(event, OrderFilled):
+        is_others = event.order.startswith(EXTERNAL) and not forced_by(event.order)
+        if is_others and event.quantity > holding.held(-SIGN[event.side]):
+            return "the book owns only what it has traded itself"
+        is_known = event.order in holding.orders.working or event.order in holding.orders.protective
+        is_forgotten = event.occurred_at <= desk.accounts.fills.forgotten_at and not is_known
+    elif isinstance(event, FundingPaid) and event.currency not in ("", desk.rates.home, *desk.rates.legs):
+        return f"the book has no rate for {event.currency}"
+    else:
+        is_forgotten = event.occurred_at <= desk.accounts.payments.forgotten_at
+    return "it is older than all that the book remembers, and may be a repeat" if is_forgotten else ""
+
+
+def wrong_fill(holding: Holding, fill: OrderFilled, order: Order | None) -> str:
+    """Return what is wrong with a fill. It is booked all the same, because the money has moved."""
+    if order is None:
+        if forced := forced_by(fill.order):
+            return f"the venue closed the position by {forced}"
+        return "someone else has reduced the position" if fill.order.startswith(EXTERNAL) else "an unknown order filled"
+    if fill.quantity > order.open or SIGN[fill.side] != order.terms.side:
+        return f"a fill ({fill.side} {fill.quantity}) exceeds its order"
+    if order.terms.role != "entry" and fill.quantity > holding.held(-order.terms.side):
+        return "an order that may only reduce has opened a position"
+    return ""
+
+
+def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
+    """Note a fill that is far from the last two prices, and from the one that its order has waited for."""
+    market, price = holding.market, float(fill.price)
+    if not _is_near(holding, price, market.price) and not any(
+        _is_near(holding, price, each) for each in (market.price_before, order.expected_price()) if each
+    ):
+        holding.doubted_fills.append(price)
+
+
+def implausible_fill(holding: Holding) -> str:
+    """Judge the doubted fills once the moment's bars are known. A simulated fill comes before its bar."""
+    market, doubted, holding.doubted_fills = holding.market, holding.doubted_fills, []
+    low, high = sorted((market.price, market.price_before or market.price))
+    wrong = [price for price in doubted if not (low <= price <= high or _is_near(holding, price, market.price))]
+    return f"an order filled at {wrong[0]:g} while the price was {market.price:g}" if wrong else ""
+
+
+def _is_near(holding: Holding, price: float, recent: float) -> bool:
+    tick = float(holding.instrument.tick_size or 0)
+    return recent / MOST_MOVE - tick <= price <= recent * MOST_MOVE + tick or min(price, recent) <= 0.0
+
+
+def unbalanced(desk: Desk) -> str:
+    """Return a problem unless, in each currency, cash is what has been earned less the cost of the open positions."""
+    accounts, costs = desk.accounts, defaultdict[str, Decimal](Decimal)
+    for holding in map(desk.holdings.__getitem__, desk.active):
+        if purchase := accounts.purchases.get(holding.name):
+            costs[""] += purchase.paid
+        else:
+            costs[desk.rates.foreign.get(holding.index, "")] += holding.position.cost
+    gaps = [each.earned - costs[currency] - each.cash for currency, each in accounts.balances.items()]
+    earned_at_home = accounts.realised - accounts.fees - sum((x.booked for x in accounts.balances.values()), ZERO)
+    gaps.append(desk.book.cash + earned_at_home - costs[""] - accounts.cash)
+    return "cash and positions do not add up to the fills" if any(gaps) else ""
+
+
+def lost_stop(holding: Holding, ended: Order) -> str:
+    """Return a problem if the venue keeps ending the only stop of an open position."""
+    orders = holding.orders
+    backoff, lot = orders.backoffs.get("stop"), orders.lots.get(ended.protects)
+    if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSED_STOPS and lot and lot.held):
+        return ""
+    return "" if orders.has_sibling(ended) or ended.is_canceling else "the venue keeps no stop for the position"
+
+
+def record_difference(desk: Desk, event: DifferenceFound) -> None:
+    """Pass on what the executor has found at the venue, and halt the book if it says so."""
+    if event.halts:
+        board.halt(desk, event.key, f"{event.text}. {event.advice.rstrip('.')}")
+    else:
+        is_at_risk = event.about != "balance" and event.key in desk.active
+        desk.alert("critical" if is_at_risk else "warning", f"{event.key}: {event.text}. {event.advice}", event.key)
+
+
+def record_owners_trade(desk: Desk, holding: Holding, event: OtherHoldingChanged) -> None:
+    """Warn when the account's owner trades against the book's position, since they may have meant to close it."""
+    if event.reason == "trade" and (held := holding.position.quantity) * event.quantity < ZERO:
+        text = (
+            f"{event.key}: someone else has traded {event.quantity}. That counts as the owner's, and the book still"
+            f" holds {held}; if it was meant to close the position, run `quorum control write-off`"
+        )
+        desk.alert("warning", text, event.key)

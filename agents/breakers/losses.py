@@ -1,0 +1,103 @@
+"""The breakers on drawdown, daily loss and loss over 24 hours.
+
+Equity is judged only once a moment is complete. Before that it mixes new prices with old ones, and the loss on one
+leg of a hedge would look real.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from quorum.agents.breakers.board import trip
+from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.late_bars import are_bars_due
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
+
+SLOT_NS = NS_PER_DAY // SLOTS
+
+
+def follow_price(desk: Desk, holding: Holding, before: float) -> None:
+    """Move the estimate of equity with a new price. Ask for a decision if it has fallen too far."""
+    state = desk.breakers
+    state.equity += holding.units * (holding.market.price - before)
+    if holding.index in desk.rates.converted_by:
+        _estimate(desk)
+    if state.equity < state.floor:
+        desk.due = desk.now
+
+
+def note_peak(desk: Desk, until: int) -> None:
+    """Count the equity of the moment that has just ended towards the peaks. It has lasted until the next one."""
+    if desk.live_bar[0] and are_bars_due(desk, desk.active):
+        return
+    state = desk.breakers
+    marks = state.peak, state.recent_peaks[0][1] if state.recent_peaks else 0.0
+    state.peak, recent = max(state.peak, state.equity), 0.0
+    if desk.book.breakers.max_rolling_loss_pct:
+        remember(state.recent_peaks, max(desk.now // SLOT_NS, until // SLOT_NS - 1), state.equity)
+        recent = highest(state.recent_peaks, until // SLOT_NS)
+    if (state.peak, recent) != marks:
+        set_floor(desk)
+
+
+def check_equity(desk: Desk) -> None:
+    """Trip the breakers whose limits equity has broken, and then begin a new day if this one has ended."""
+    state = desk.breakers
+    _estimate(desk)
+    for name, mark, limit in _watched(desk):
+        if (loss_pct := fall_pct(state.equity, mark)) > limit:
+            trip(desk, name, loss_pct)
+    if desk.now >= state.day_end:
+        state.day_start, state.day_end = state.equity, desk.day_end()
+        desk.wake(state.day_end)
+    set_floor(desk)
+
+
+def start_afresh(desk: Desk) -> None:
+    """Measure losses from here on."""
+    _estimate(desk)
+    desk.breakers.peak = desk.breakers.day_start = desk.breakers.equity
+    desk.breakers.recent_peaks.clear()
+
+
+def set_floor(desk: Desk) -> None:
+    """Work out the equity at which the next breaker trips."""
+    floors = [mark * (1.0 - limit / 100.0) for _, mark, limit in _watched(desk) if mark > 0.0]
+    desk.breakers.floor = max(floors, default=-inf)
+
+
+def _watched(desk: Desk) -> list[tuple[str, float, float]]:
+    """Return the breakers that are on and not open, each with the equity that it measures from and its limit."""
+    state, settings = desk.breakers, desk.book.breakers
+    rows = (
+        ("drawdown", state.peak, settings.max_drawdown_pct),
+        ("daily_loss", state.day_start, settings.max_daily_loss_pct),
+        ("rolling_loss", highest(state.recent_peaks, desk.now // SLOT_NS), settings.max_rolling_loss_pct),
+    )
+    return [(name, mark, limit) for name, mark, limit in rows if limit is not None and name not in state.constraints]
+
+
+def _estimate(desk: Desk) -> None:
+    """Add up equity anew, in floats."""
+    prices, equity = desk.pair_prices(), float(desk.accounts.cash)
+    for currency, balance in desk.accounts.balances.items():
+        equity += float(balance.cash) * float(desk.rates.of(currency, prices))
+    for holding in map(desk.holdings.__getitem__, desk.active):
+        holding.units = float(holding.position.quantity) * float(holding.instrument.multiplier)
+        holding.units *= float(desk.rate(holding))
+        equity += holding.units * holding.market.price
+    desk.breakers.equity = equity
+
+
+def adapt(desk: Desk, before: Book) -> None:
+    """Keep losses the same in percent after cash was deposited or withdrawn. Measure a new limit from here on."""
+    _estimate(desk)
+    state, earlier = desk.breakers, desk.breakers.equity - float(desk.book.cash - before.cash)
+    factor = state.equity / earlier if earlier > 0.0 else 1.0
+    state.peak = state.peak * factor if before.breakers.max_drawdown_pct else state.equity
+    state.day_start = state.day_start * factor if before.breakers.max_daily_loss_pct else state.equity
+    peaks = state.recent_peaks if before.breakers.max_rolling_loss_pct else []
+    state.recent_peaks = [(slot, peak * factor) for slot, peak in peaks]
+    set_floor(desk)

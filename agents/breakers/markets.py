@@ -1,0 +1,64 @@
+"""The breakers on an instrument's market: flash moves, fast moves, wide spreads and gaps in its data."""
+
+from __future__ import annotations
+
+from quorum.agents.breakers import board
+from quorum.agents.breakers.timetable import EXPIRING, NOT_CURRENT, is_gone
+from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
+from quorum.agents.common.frame import BAR, QUOTE, Row
+from quorum.agents.desk import Desk, Holding
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+
+
+def measure_row(desk: Desk, holding: Holding, row: Row, close_before: float) -> None:
+    """Measure a market event that has been recorded. `close_before` is that of the last bar before it."""
+    kind, *_, values, _, _ = row
+    settings, market = desk.book.breakers, holding.market
+    if close_before and market.close != close_before:
+        board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), holding)
+    if kind == QUOTE and market.price:
+        board.measure(desk, "spread", 10_000.0 * (values[1] - values[0]) / abs(market.price), holding)
+    if settings.max_move_pct:
+        board.measure(desk, "fast_move", _move_pct(desk, holding, row), holding)
+
+
+def _move_pct(desk: Desk, holding: Holding, row: Row) -> float:
+    """Add a row to the window, and return the largest fall or rise that ends in it.
+
+    A bar does not say whether its high or its low came first. Its range counts as a fall, the smaller percentage.
+    """
+    kind, _, _, occurred_at, observed_at, values, _, _ = row
+    first, high, low, close = values[:4] if kind == BAR else [holding.market.price] * 4
+    slot_ns, ended_at = desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS, min(occurred_at, observed_at)
+    slot = ended_at // slot_ns
+    top, bottom = max(highest(holding.highs, slot), high), min(-highest(holding.lows, slot), first)
+    if kind == BAR:
+        remember(holding.highs, began := (ended_at - int(values[5])) // slot_ns, high)
+        remember(holding.lows, began, -low)
+    remember(holding.highs, slot, close)
+    remember(holding.lows, slot, -close)
+    return max(fall_pct(low, top), -fall_pct(high, bottom), -fall_pct(close, low))
+
+
+def forget_moves(holding: Holding) -> None:
+    """Measure fast moves from the next price on."""
+    holding.highs, holding.lows = [], []
+
+
+def restate_moves(holding: Holding, factor: float) -> None:
+    """Multiply the window's prices by the factor of a split or a dividend."""
+    for peaks in holding.highs, holding.lows:
+        peaks[:] = [(slot, price * factor) for slot, price in peaks]
+
+
+def measure_silence(desk: Desk, holding: Holding, limit_s: int) -> None:
+    """Measure the time without data in the present session, and ask for a clock tick when it could be too long."""
+    now, too_long, calendar = desk.now, (limit_s + 1) * NS_PER_S, holding.entry_hours or holding.calendar
+    is_idle = is_gone(holding) or EXPIRING in holding.constraints or NOT_CURRENT in holding.constraints
+    since = now if is_idle and not holding.position.quantity else holding.market.seen_at or now
+    while calendar and now - since >= too_long and calendar.closes_at(since) <= now:
+        since = calendar.next_open(since)
+    if now - since >= too_long:
+        board.measure(desk, "data_gap", (now - since) // NS_PER_S, holding)
+        since = now
+    desk.wake(since + too_long, holding)

@@ -1,0 +1,66 @@
+"""Blocks entries while the book's own code fails, is silent, or asks for a halt. Positions keep their stops."""
+
+from __future__ import annotations
+
+from quorum.agents.breakers import board
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.control import BacklogFound
+from quorum.schemas.events.targets import HaltRequested, StrategyFailed
+
+SILENT = "silent_strategy"
+ANSWER_WITHIN_NS = 60 * NS_PER_S
+"""Time that a live strategy has for a bar, and a risk file for an entry."""
+
+
+def expect_answer(desk: Desk) -> None:
+    """Note that a bar of a live book has closed."""
+    answers = desk.answers
+    answers.bar_seq = desk.seq
+    if answers.overdue_at == NEVER and not desk.breakers.constraints.keys() & {SILENT, "rule"}:
+        answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
+        desk.due = min(desk.due, answers.overdue_at)
+
+
+def note_answer(desk: Desk) -> None:
+    """End the wait once the strategy has answered the newest bar."""
+    if desk.answers.saw >= desk.answers.bar_seq:
+        desk.answers.overdue_at = NEVER
+        if SILENT in desk.breakers.constraints:
+            board.reset(desk, SILENT, None, "cooldown")
+            desk.alert("info", "the strategy answers again")
+
+
+def give_up_waiting(desk: Desk) -> None:
+    """Block entries until the strategy answers. The exits that it has asked for go on."""
+    desk.answers.overdue_at = NEVER
+    text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"
+    desk.alert("critical", f"the strategy has not answered the last bar. {text}")
+    board.block(desk, SILENT)
+
+
+def record_failure(desk: Desk, event: StrategyFailed) -> None:
+    """Block entries until an operator resumes the book."""
+    desk.answers.overdue_at = NEVER
+    text = (
+        f"{event.file}: {event.error}. Open positions keep their stops, but the rule no longer closes them;"
+        " apply a corrected file and resume the book, or kill it"
+    )
+    desk.alert("critical", text)
+    board.block(desk, "rule")
+
+
+def record_halt(desk: Desk, event: HaltRequested) -> None:
+    """Follow a breaker of the risk file. All its functions share one, so the longest halt counts."""
+    if event.is_failure:
+        text = "Nothing is opened until you apply a corrected file and resume the book; exits still work"
+        desk.alert("critical", f"{event.reason}. {text}")
+    if (until := event.until or NEVER) > desk.now:
+        board.block(desk, "custom_failed" if event.is_failure else "custom", event.reason, until)
+
+
+def catch_up(desk: Desk, backlog: BacklogFound) -> None:
+    """Follow no target, and expect none, until the book has caught up after an outage. Working orders stay."""
+    desk.breakers.catching_up_until = until = max(desk.breakers.catching_up_until, backlog.until)
+    desk.answers.overdue_at = max(desk.answers.overdue_at, until + ANSWER_WITHIN_NS)

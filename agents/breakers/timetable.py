@@ -1,0 +1,64 @@
+"""Keeps an instrument flat for reasons that are known in advance: its settings, its expiry, or the time of day."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+
+from quorum.agents.common.actions import DELISTED
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.rejections import DAY_IS_ENDING, NO_MEMBER
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Constraint
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+
+EXPIRING, NOT_CURRENT = "the contract is about to expire", "not the current contract"
+_FLAT = Constraint("calendar", "close")
+
+
+def follow_timetable(desk: Desk, holding: Holding) -> None:
+    """Impose and lift these constraints as of now, and ask for a clock tick at their next change."""
+    instrument, now = holding.instrument, desk.now
+    if instrument.closing or not instrument.traded:
+        keep_flat(holding, instrument.kept_flat)
+    if instrument.member:
+        times = [*(at * NS_PER_S for at in instrument.member_times), NEVER]
+        keep_flat(holding, NO_MEMBER, is_on=not instrument.is_member(now))
+        desk.wake(times[bisect_right(times, now, hi=len(times) - 1)], holding)
+    if instrument.expiry:
+        before = desk.predecessors.get(holding.name)
+        keep_flat(holding, NOT_CURRENT, is_on=before is not None and not is_left(desk, before))
+        keep_flat(holding, EXPIRING, is_on=now >= instrument.closes_at)
+        desk.wake(instrument.closes_at if now < instrument.closes_at else NEVER, holding)
+    if desk.book.strategy.flat_before_close_min:
+        start, end = flat_span(desk, holding)
+        keep_flat(holding, DAY_IS_ENDING, is_on=now >= start)
+        desk.wake(end if now >= start else start, holding)
+
+
+def keep_flat(holding: Holding, reason: str, *, is_on: bool = True) -> None:
+    """Impose or lift one of these constraints."""
+    if is_on:
+        holding.constraints[reason] = _FLAT
+    else:
+        holding.constraints.pop(reason, None)
+
+
+def is_gone(holding: Holding) -> bool:
+    """Return whether an instrument has left the universe or the market, so that its goal is void."""
+    named = holding.constraints
+    return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not holding.instrument.roll_to)
+
+
+def is_left(desk: Desk, future: Holding) -> bool:
+    """Return whether a future's time has come, and the book neither holds it nor can come to hold it."""
+    return desk.now >= future.instrument.closes_at and not (future.reach(1) or future.reach(-1))
+
+
+def flat_span(desk: Desk, holding: Holding) -> tuple[int, int]:
+    """Return the present or next span in which `flat_before_close_min` applies. It outlasts the day's last bar."""
+    minutes, grace = desk.book.strategy.flat_before_close_min, LATE_BAR_S * NS_PER_S
+    if not (holding.calendar and minutes):
+        return NEVER, NEVER
+    close = holding.calendar.next_close(desk.now - grace)
+    return close - minutes * NS_PER_MIN, close + grace

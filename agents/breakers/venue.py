@@ -1,0 +1,15 @@
+"""The breaker on slippage."""
+
+from __future__ import annotations
+
+from quorum.agents.breakers import board
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Order
+from quorum.schemas.events.execution import OrderFilled
+
+
+def measure_slippage(desk: Desk, holding: Holding, order: Order, fill: OrderFilled) -> None:
+    """Compare a fill with the price that its order was expected to get. A better one trips nothing."""
+    if desk.book.breakers.max_slippage_bps and (expected := order.expected_price()):
+        worse_bps = 10_000.0 * order.terms.side * (float(fill.price) - expected) / abs(expected)
+        board.measure(desk, "slippage", worse_bps, holding)

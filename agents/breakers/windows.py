@@ -1,0 +1,35 @@
+"""The highest value of a rolling window, kept as a monotonic queue.
+
+Time counts in slots of a sixtieth of the window. So a window reaches back its full length and at most a sixtieth more,
+and it stays small however many ticks arrive. For the lowest value, keep the negated ones.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from quorum.agents.state.trading import Peaks
+
+SLOTS = 60
+
+
+def remember(peaks: Peaks, slot: int, value: float) -> None:
+    """Add a value. One that is out of order counts as if it were the newest."""
+    if peaks and peaks[-1][0] > slot:
+        slot = peaks[-1][0]
+    while peaks and peaks[-1][1] <= value:
+        peaks.pop()
+    if not peaks or peaks[-1][0] < slot:
+        peaks.append((slot, value))
+
+
+def highest(peaks: Peaks, slot: int) -> float:
+    """Return the highest value of the window that ends with a slot, and forget what lies before it."""
+    while peaks and peaks[0][0] < slot - SLOTS:
+        del peaks[0]
+    return peaks[0][1] if peaks else -inf
+
+
+def fall_pct(value: float, mark: float) -> float:
+    """Return by how many percent a value lies below a mark; 0 if the mark is not positive."""
+    return 100.0 * (mark - value) / mark if mark > 0.0 else 0.0

@@ -1,0 +1,90 @@
+"""Follows the operators' commands that halt a book, resume it or change its limits."""
+
+from __future__ import annotations
+
+import msgspec
+
+from quorum.agents.breakers import board, losses, markets
+from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
+from quorum.agents.common.changes import limits_with
+from quorum.agents.desk import Desk
+from quorum.agents.goals import progress
+from quorum.agents.orders import requests
+from quorum.agents.risk import permits
+from quorum.agents.state.trading import Constraint
+from quorum.schemas.events.control import (
+    BookPaused,
+    BookResumed,
+    KillSwitchPulled,
+    RulesChanged,
+    RulesProposed,
+)
+
+
+def pause(desk: Desk, command: BookPaused) -> None:
+    """Block entries."""
+    desk.breakers.constraints["paused"] = Constraint("operator", "stop")
+    desk.alert("warning", f"paused by {command.operator}: {command.reason}")
+    desk.touch_all()
+
+
+def kill(desk: Desk, command: KillSwitchPulled) -> None:
+    """Close all positions, and keep the book flat."""
+    desk.breakers.constraints["kill switch"] = Constraint("operator", "close")
+    desk.alert("critical", f"kill switch pulled by {command.operator}: {command.reason}")
+    for holding in desk.listed:
+        permits.end_all(desk, holding, "kill switch")
+    desk.touch_all()
+
+
+def resume(desk: Desk, command: BookResumed) -> None:
+    """Lift what operators and breakers have imposed, and measure from here on."""
+    for holding in None, *desk.listed:
+        constraints = (holding or desk.breakers).constraints
+        for name, constraint in list(constraints.items()):
+            if constraint.source == "breaker":
+                board.reset(desk, name, holding, "operator")
+            elif constraint.source == "operator":
+                del constraints[name]
+        if holding:
+            markets.forget_moves(holding)
+            holding.orders.backoffs.clear()
+    if desk.answers.saw < desk.answers.bar_seq:  # the strategy still owes its answer
+        desk.answers.overdue_at = desk.now + ANSWER_WITHIN_NS
+    losses.start_afresh(desk)
+    desk.breakers.samples.clear()
+    desk.alert("info", f"resumed by {command.operator}: {command.reason}")
+    desk.touch_all()
+
+
+def change_limits(desk: Desk, command: RulesChanged) -> None:
+    """Put new limits in force, if they are allowed. Entries that were approved before never fill under the old ones."""
+    changes = dict(sorted((desk.breakers.changed_limits | command.changes).items()))
+    try:
+        desk.use_limits(limits_with(desk.book.risk, changes))
+    except msgspec.ValidationError as error:
+        desk.refuse(f"rules not changed: {error}")
+        return
+    desk.breakers.changed_limits = changes
+    listed = ", ".join(f"{name} {value:g}" for name, value in sorted(command.changes.items()))
+    desk.alert("info", f"limits changed by {command.operator}: {listed}{command.reason and f' ({command.reason})'}")
+    for holding in desk.listed:
+        requests.cancel_entries(desk, holding, "new limits")
+        progress.size_again(holding)
+    desk.touch_all()
+
+
+def propose_limits(desk: Desk, command: RulesProposed) -> None:
+    """Alert the operators. The reason is left out, since a model may have written it, and this text has a command."""
+    if not desk.book.risk.manual_trades:
+        desk.refuse("the book accepts no proposals; set `risk.manual_trades: true`")
+        return
+    try:
+        limits_with(desk.book.risk, desk.breakers.changed_limits | command.changes)
+    except msgspec.ValidationError as error:
+        desk.refuse(f"nothing was proposed: {error}")
+        return
+    changes = " ".join(f"{name}={value:g}" for name, value in sorted(command.changes.items()))
+    now = ", ".join(f"{name} {getattr(desk.limits, name)}" for name in sorted(command.changes))
+    to_run = f"quorum control limits {desk.book.name} {changes} --reason WHY"
+    desk.alert("warning", f"{command.operator} proposes to change {now}; if you agree, run `{to_run}`")

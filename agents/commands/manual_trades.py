@@ -1,0 +1,224 @@
+"""Makes an operator's request the goal of an instrument, and keeps the strategy from undoing it.
+
+A request is judged as a whole, so a reversal that is denied or has to wait closes nothing. The goal is the operator's
+until its orders have ended and its position is closed. The side that the strategy would enter then waits for a new
+signal. See docs/control.md.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.authority import TOO_OLD, is_old
+from quorum.agents.common.levels import FARTHEST
+from quorum.agents.common.money import ZERO, exact, plain
+from quorum.agents.common.rejections import Denial
+from quorum.agents.common.sizing import SIDE_OF, fill_timeout_s
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import authors, progress
+from quorum.agents.goals.adoption import adopt
+from quorum.agents.goals.sizer import size_entries
+from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.orders.requests import cancel_entries
+from quorum.agents.risk import decisions, permits
+from quorum.agents.risk.entries import try_out
+from quorum.agents.state.trading import Goal, Missing, Permit, SizedLeg, Statement, Terms
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.control import TradeConfirmed, TradeDeclined, TradeRequested, TradeWithdrawn
+from quorum.schemas.events.parts import SIDES
+from quorum.schemas.events.targets import Leg, Levels, Target
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+LIMIT_RESTS_S = 3_600
+"""Least time for which a manual limit order rests."""
+
+
+def request(desk: Desk, event: TradeRequested) -> None:
+    """Follow a request, or say why not."""
+    holding = desk.holdings.get(event.instrument)
+    if (objection := _objection(desk, holding, event)) or holding is None:
+        desk.refuse(f"nothing was traded for {event.operator}: {objection}")
+    else:
+        _judge(desk, holding, event, None)
+
+
+def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> str:
+    if not desk.book.risk.manual_trades:
+        return "the book accepts no manual trades; set `risk.manual_trades: true`"
+    if holding is None:
+        return f"the book does not trade {event.instrument}; it trades {', '.join(desk.holdings)}"
+    if is_old(event):
+        return TOO_OLD
+    if not holding.market.price:
+        return f"the book has no price of {event.instrument} yet; check its feed"
+    if event.target != "flat":
+        return _entry_objection(desk, holding, event)
+    has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
+    return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
+
+
+def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str:
+    price, missing, instrument = holding.market.price, desk.book.features.atr - holding.market.bars, holding.instrument
+    if instrument.kept_flat or is_delisted(holding):
+        setting = "closing" if instrument.closing else "traded: false"
+        return f"{event.instrument} is {f'set to `{setting}`' if instrument.kept_flat else 'delisted'}"
+    if holding.reach(SIDE_OF[event.target]):
+        return f"the book is already {event.target}, or has such an entry, and cannot add; request `flat` first"
+    if not event.stop_price and not desk.book.strategy.stop_atr:
+        return "a manual position needs a stop; give a stop price, or set `strategy.stop_atr`"
+    if missing > 0 and desk.uses_atr:
+        return f"the book's stop and target depend on the ATR, which needs {missing} more bars; try again then"
+    for name, level in (("limit", event.limit_price), ("stop", event.stop_price), ("target", event.target_price)):
+        if level and abs(level - price) > FARTHEST * price:
+            return f"the {name} {level:g} is over {FARTHEST:.0%} away from the price {price:g}; give a nearer one"
+    return ""
+
+
+def _judge(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> None:
+    """Try a request as the goal, and put the old goal back unless it may go ahead now."""
+    before, trade = holding.goal, holding.trade
+    is_wanted = bool(before.side or before.adds or _strategy_side(holding))
+    _adopt(desk, holding, event)
+    if event.target == "flat":
+        goes_ahead = _may_exit(desk, holding, event, consent, is_wanted=is_wanted)
+    else:
+        goes_ahead = _may_enter(desk, holding, event, consent)
+    goal, holding.goal = holding.goal, before
+    if not goes_ahead:
+        holding.trade = trade
+        return
+    permits.end_all(desk, holding, "a newer proposal takes its place")
+    holding.goal = goal
+    if consent and goal.entries:
+        holding.permits.confirmations.append(consent)
+
+
+def _adopt(desk: Desk, holding: Holding, event: TradeRequested) -> None:
+    levels, equity = Levels(stop=event.stop_price, take_profit=event.target_price), max(desk.equity(), ZERO)
+    leg = Leg(size=float(SIDE_OF[event.target]), limit=event.limit_price, levels=levels)
+    reason = ": ".join(filter(None, (f"requested by {event.operator}", event.reason)))[:MAX_NOTE_CHARS]
+    holding.goal = Goal()  # it inherits nothing
+    adopt(
+        desk,
+        holding,
+        Statement(Target(instrument=holding.name, legs=(leg,), reason=reason), event.id),
+        equity,
+        "operator",
+    )
+    lasts_s, execution = fill_timeout_s(desk.limits, desk.bar_s), desk.book.execution
+    if event.limit_price:
+        lasts_s = max(lasts_s, desk.book.strategy.limit_expiry_s or max(LIMIT_RESTS_S, 5 * desk.bar_s))
+    elif execution.rests:
+        lasts_s += execution.steps * (execution.interval_s or desk.bar_s)
+    for sized in holding.goal.entries:
+        sized.at_most, holding.goal.lapses_at = event.max_quantity, holding.clock.after(desk.now, lasts_s * NS_PER_S)
+
+
+def _may_exit(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None, *, is_wanted: bool) -> bool:
+    side = 1 if holding.reach(1) > holding.reach(-1) else -1
+    quantity, must_ask = holding.reach(side), event.needs_confirmation and not consent
+    if not must_ask and (quantity or is_wanted):
+        if not holding.position.quantity or any(
+            x.terms == Terms("exit", -side) for x in holding.orders.working.values()
+        ):
+            text = f"{event.operator} keeps {holding.name} flat until the strategy's next signal; no order was needed"
+            desk.alert("info", text)
+        return True
+    proposal = consent.proposal if consent else decisions.propose_exit(desk, holding, Terms("exit", -side)).id
+    if quantity:
+        _ask(desk, holding, event, SizedLeg(-side, 0.0), quantity, proposal)
+    else:
+        decisions.log_rejection(desk, holding, proposal, Denial("already flat"), event.id, ZERO)
+    return False
+
+
+def _may_enter(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> bool:
+    denial = size_entries(desk, holding, max(desk.equity(), ZERO))
+    if desk.now < desk.breakers.catching_up_until:
+        denial = Denial("breaker", "backlog")
+    [leg] = holding.goal.entries
+    entry = Missing(leg, Terms("entry", leg.side, leg.limit), leg.quantity, leg.stop, leg.take_profit)
+    entry.proposal = consent.proposal if consent else ""
+    if isinstance(cut := denial or try_out(desk, holding, entry), Denial):
+        decisions.log_rejection(desk, holding, decisions.propose(desk, holding, entry), cut, event.id, ZERO)
+    elif consent or not (event.needs_confirmation or permits.needs_person(desk, holding, leg.side, cut)):
+        return True
+    else:
+        _ask(desk, holding, event, leg, cut.quantity, decisions.propose(desk, holding, entry))
+    return False
+
+
+def _ask(desk: Desk, holding: Holding, event: TradeRequested, leg: SizedLeg, quantity: Decimal, proposal: str) -> None:
+    if holding.permits.manual:
+        decisions.log_rejection(desk, holding, proposal, Denial("another request awaits confirmation"), event.id, ZERO)
+        return
+    unit, closes = desk.unit(holding, max(leg.price, exact(holding.market.price))), holding.reach(-leg.side)
+    permit = permits.ask_person(
+        desk, holding, leg, quantity, unit, proposal, target=event.target, closes=plain(closes) or None
+    )
+    holding.permits.manual = event, replace(permit, closes=closes)
+
+
+# Answers
+
+
+def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
+    """Follow a person's answer about a manual trade, or about an entry of the strategy."""
+    asked = ((each, permit) for each in desk.listed for permit in permits.awaiting_person(each))
+    holding, permit = next((x for x in asked if x[1].id == event.confirmation and not x[1].is_answered), (None, None))
+    if not (holding and permit):
+        if isinstance(event, TradeConfirmed):
+            desk.refuse(
+                f"confirmation {event.confirmation} has no effect: it was answered before, has lapsed, or is unknown"
+            )
+        return
+    desk.touch(holding)
+    manual, side = holding.permits.manual, permit.leg[0]
+    if isinstance(event, TradeDeclined):
+        permits.refuse(desk, holding, permit, Denial("declined", value=event.operator))
+    elif permit.expires_at <= desk.now:
+        permits.refuse(desk, holding, permit, Denial("not confirmed in time"))
+    elif not (manual and manual[1] is permit):
+        permit.is_answered = True
+    elif holding.reach(side) or holding.reach(-side) > permit.closes or (permit.closes and not holding.reach(-side)):
+        permits.refuse(desk, holding, permit, Denial("the position has changed since"))
+    else:
+        permit.is_answered, holding.permits.manual = True, None
+        _judge(desk, holding, manual[0], permit)
+
+
+def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
+    """End a manual trade that awaits confirmation, or cancel what has not filled of its entry."""
+    for holding in desk.listed:
+        manual, goal = holding.permits.manual, holding.goal
+        if manual and manual[0].id == event.request:
+            permits.refuse(desk, holding, manual[1], Denial("withdrawn", value=event.operator))
+            return
+        if goal.request == event.request and any(leg.quantity > holding.held(leg.side) for leg in goal.entries):
+            progress.drop_entries(holding)
+            cancel_entries(desk, holding, "withdrawn")
+            desk.touch(holding)
+            return
+    why = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
+    desk.refuse(f"request {event.request} was not withdrawn: {why}")
+
+
+# The end
+
+
+def _strategy_side(holding: Holding) -> int:
+    return holding.signal.stated.side if holding.signal.stated else 0
+
+
+def end_if_done(desk: Desk, holding: Holding) -> None:
+    """Hand an instrument back once its manual trade has neither a position nor an order."""
+    if holding.position.quantity or holding.orders.working or holding.goal.entries:
+        return
+    signal, holding.goal = holding.signal, Goal()
+    if desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio:
+        signal.spent_side = SIDES[signal.vote.action] if signal.vote else 0
+        authors.return_to_strategy(desk, holding)
+    elif side := _strategy_side(holding):
+        progress.end_signal(desk, holding, side, "manual")

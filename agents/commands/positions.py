@@ -1,0 +1,66 @@
+"""Lifts the lock after a stop or a manual trade, and takes a position out of the book without a trade."""
+
+from __future__ import annotations
+
+from quorum.agents.common.authority import TOO_OLD, is_old
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import authors, progress
+from quorum.agents.orders.requests import cancel_entries
+from quorum.agents.state.trading import Ending
+from quorum.schemas.events.control import UnlockRequested, WriteOffRequested
+from quorum.schemas.events.execution import ReleaseRequested
+
+
+def is_locked(desk: Desk, holding: Holding) -> bool:
+    """Return whether a side has ended, and the book waits for a new signal before it enters that again."""
+    signal, trading = holding.signal, holding.trading
+    if trading.goal.request or trading.reach(1) or trading.reach(-1):
+        return False
+    awaits_vote = signal.spent_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+    return bool(awaits_vote or (signal.stated and signal.stated.is_spent))
+
+
+def unlock(desk: Desk, event: UnlockRequested) -> None:
+    """Let the strategy act on its present signal. A rule does so with its next bar."""
+    lead = desk.holdings[event.instrument].lead if event.instrument in desk.holdings else None
+    if (objection := _objection(desk, lead, event)) or lead is None:
+        desk.refuse(f"nothing was unlocked for {event.operator}: {objection}")
+        return
+    desk.alert("info", f"{event.operator} lets the strategy enter {event.instrument} again without a new signal")
+    signal, holding, stated = lead.signal, lead.trading, lead.signal.stated
+    signal.spent_side, signal.is_vote_followed = 0, False
+    if stated and stated.is_spent:
+        holding.ending = Ending(desk.seq)
+        if stated.unit == "weight" or not desk.book.strategy.is_hosted:
+            stated.is_spent = False
+            authors.return_to_strategy(desk, holding)
+    desk.touch(holding)
+
+
+def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> str:
+    if holding is None:
+        return _not_traded(desk, event.instrument)
+    if is_old(event):  # it could lift the lock of a later stop
+        return TOO_OLD
+    if holding.goal.request:
+        return f"{holding.name} has a manual trade; request `flat` first, and wait until the position is closed"
+    return "" if is_locked(desk, holding) else f"no lock keeps the strategy out of {event.instrument}"
+
+
+def _not_traded(desk: Desk, instrument: str) -> str:
+    return f"the book does not trade {instrument}; it trades {', '.join(desk.holdings)}"
+
+
+def write_off(desk: Desk, event: WriteOffRequested) -> None:
+    """Ask the executor to let go of a position. The book holds it until the executor has booked that."""
+    key, holding = event.instrument, desk.holdings.get(event.instrument)
+    if holding is None:
+        desk.refuse(_not_traded(desk, key))
+    elif not desk.book.accounts:
+        desk.refuse(f"the book trades on paper; send one more price of {key} to close it there")
+    elif is_old(event):  # it could hit a position that was opened since
+        desk.refuse(f"nothing was written off: {TOO_OLD}")
+    else:
+        progress.drop_entries(holding)
+        cancel_entries(desk, holding, "written off")
+        desk.emit(ReleaseRequested, key, event.id, instrument=key, price=event.price)

@@ -1,0 +1,39 @@
+"""Puts a question to the models, and notes whose answers are awaited."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from quorum.agents.consensus import tally
+from quorum.agents.desk import Desk
+from quorum.agents.rollout import rounds
+from quorum.agents.rollout.stages import panel_of
+from quorum.schemas.base import derived_id
+from quorum.schemas.events.verdicts import QuestionAsked
+
+
+def ask(desk: Desk, draft: QuestionAsked) -> None:
+    """Put a question to the models that it names, else to the screening model, else to every voter."""
+    if draft.models:
+        _send(desk, draft)
+    elif screen := desk.book.analysts.screen:
+        state = desk.voting.screen
+        state.asked[draft.question] = _send(desk, replace(draft, models=(screen,)))
+        state.due = min(state.due, draft.deadline_at)
+    else:
+        ask_panel(desk, draft)
+
+
+def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
+    """Put a question to every voter but the screen, and mark those whose answers will not be counted."""
+    _, asked, shadows = panel_of(desk, draft.question)
+    _send(desk, replace(draft, models=asked, shadows=tuple([name for name in asked if name in shadows])))
+
+
+def _send(desk: Desk, draft: QuestionAsked) -> QuestionAsked:
+    """Emit a question. Its id does not depend on the book's trades, so a what-if with other limits asks the same."""
+    asked = desk.publish(draft, derived_id(draft.question, ",".join(draft.models), desk.now))
+    if asked.trigger != "request":
+        rounds.add_question(desk, asked)
+        tally.expect_votes(desk, asked)
+    return asked

@@ -1,0 +1,130 @@
+"""Keeps the candles and the published numbers that questions show."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
+from quorum.agents.consensus.slots import sources_of
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.bars import extend
+from quorum.agents.series.quoted import QUOTED, of_quote
+from quorum.agents.state.trading import Candle
+from quorum.agents.state.voting import Candles
+from quorum.schemas.base import MARKET
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.control import Reading
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+
+
+class Chart:
+    """What a book's prompt needs. Raises BookError if the prompt does not fit the book."""
+
+    def __init__(self, desk: Desk) -> None:
+        self.slots, self.sources = frozenset(slot.name for slot in desk.book.slots), tuple(sources_of(desk.book))
+        self.kept = {desk.bar_s: 20} if self.sources else {}
+        """Number of candles by length. The book's own come first; they bridge the wait for its history."""
+        for each in self.sources:
+            self.kept[each.bar_s] = max(self.kept.get(each.bar_s, 1), each.candles)
+        self.bars_wanted = max([(n + 1) * length // desk.bar_s for length, n in self.kept.items()], default=0)
+        """Number of the book's bars that fill every slot."""
+        self.series = tuple([each.series for each in self.sources if each.series])
+
+
+def adapt(desk: Desk, before: Book) -> None:
+    """Keep the candles that are still shown, unless the book's bars have another length now."""
+    kept = desk.derived(Chart).kept if before.features.bar_s == desk.bar_s else {}
+    desk.voting.candles = {
+        name: {length: candles for length, candles in own.items() if length in kept}
+        for name, own in desk.voting.candles.items()
+        if name in desk.holdings
+    }
+
+
+def candles_of(desk: Desk, holding: Holding, length_s: int) -> Candles:
+    """Return an instrument's candles of one length."""
+    return desk.voting.candles.setdefault(holding.name, {}).setdefault(length_s, Candles())
+
+
+def add_bar(desk: Desk, holding: Holding, bar: Candle) -> None:
+    """Add a closed bar, unless a feed repeats what history has brought."""
+    for length_s, count in desk.derived(Chart).kept.items():
+        candles = candles_of(desk, holding, length_s)
+        if length_s != desk.bar_s:
+            if not candles.closed or bar.start >= candles.closed[-1].end:
+                candles.forming = extend(candles.forming, bar, holding.calendar, length_s, candles.closed)
+        elif candles.closed and bar.start <= candles.closed[-1].start:
+            return
+        else:
+            candles.closed.append(bar)
+        del candles.closed[:-count]
+
+
+def learn(desk: Desk, holding: Holding, past: Sequence[Candle]) -> None:
+    """Build an instrument's candles again from past bars and its own later ones, unless some lie in between."""
+    if not (past and (kept := desk.derived(Chart).kept)):
+        return
+    own = [bar for bar in candles_of(desk, holding, desk.bar_s).closed if bar.start > past[-1].start]
+    if len(own) < kept[desk.bar_s]:
+        for candles in desk.voting.candles[holding.name].values():
+            candles.closed, candles.forming = [bar for bar in candles.closed if bar.start < past[0].start], None
+        for bar in (*past, *own):
+            add_bar(desk, holding, bar)
+
+
+def restate(desk: Desk, action: ActionApplied) -> None:
+    """Restate an instrument's candles after a split or a dividend."""
+
+    def restated(bar: Candle) -> Candle:
+        new = bar.of_shares(action.factor)
+        return new if action.action == "split" else replace(new, volume=bar.volume)
+
+    for candles in desk.voting.candles.get(action.key, {}).values():
+        candles.closed, candles.forming = (
+            [*map(restated, candles.closed)],
+            candles.forming and restated(candles.forming),
+        )
+
+
+def publish(desk: Desk, reading: Reading) -> None:
+    """Keep a number that questions show, unless one about a later time is known."""
+    if reading.name in desk.derived(Chart).series and (reading.key == MARKET or reading.key in desk.holdings):
+        known, place = desk.voting.readings, f"{reading.key}/{reading.name}"
+        known[place] = max(reading, known.get(place, reading), key=_newness)
+
+
+def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
+    """Remember a number, if questions show its series."""
+    value, about = event.rate if isinstance(event, FundingSettled) else event.reading, event.occurred_at
+    publish(desk, Reading(key=event.key, name=event.name, about=about, observed_at=event.observed_at, value=value))
+
+
+def latest(desk: Desk, holding: Holding, name: str) -> Reading | None:
+    """Return an instrument's latest number of a series. Live, numbers are events; a backtest has `desk.series`."""
+    known, key = desk.voting.readings, holding.name
+    if name in QUOTED and (quote := holding.market.quote):
+        return Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))
+    archived = reading_in(desk.series, name, holding.index, key, desk.now)
+    found = known.get(f"{key}/{name}"), known.get(f"{MARKET}/{name}"), archived
+    return max(filter(None, found), key=_newness, default=None)
+
+
+def reading_in(series: Mapping[str, Published], name: str, k: int, key: str, now: int) -> Reading | None:
+    """Return the last revision, known at `now`, of the latest number for the instrument `key`, which has index `k`."""
+    if (rows := series.get(name)) is None:
+        return None
+    known = rows.instrument[: rows.observed_at.searchsorted(now, "right")]
+    own = np.flatnonzero((known == k) | (known == EVERY_INSTRUMENT))[::-1]
+    if not len(own):
+        return None
+    i = own[rows.occurred_at[own].argmax()]
+    key, about, at = key if known[i] == k else MARKET, rows.occurred_at.item(i), rows.observed_at.item(i)
+    return Reading(key=key, name=name, about=about, observed_at=at, value=rows.value.item(i))
+
+
+def _newness(reading: Reading) -> tuple[int, int]:
+    return reading.about, reading.observed_at

@@ -1,0 +1,124 @@
+"""Holds a question until passages from the book's documents have been retrieved for it, and vets them.
+
+If the search fails or takes a third of the voters' time, they are asked without passages, and an alert says so.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from msgspec.structs import replace
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.consensus.asking import ask
+from quorum.agents.consensus.prompt import digest_of
+from quorum.agents.desk import Desk
+from quorum.agents.ingestion.indicators import regime_of
+from quorum.agents.ingestion.text_window import text_parts
+from quorum.agents.state.voting import Search, voting_setup
+from quorum.agents.text.disguise import cleaned
+from quorum.agents.text.injection import FLAGGED_FROM, screen
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.schemas.events.parts import PASSAGE_CHARS, Passage
+from quorum.schemas.events.verdicts import PricePart, PromptPart, QuestionAsked
+from quorum.schemas.fields import MAX_PARTS, as_name
+
+OVERSOLD, OVERBOUGHT = 30, 70
+SHARP_ATRS = 2
+HEADLINES, HEADLINE_CHARS = 2, 120
+ALERT_EVERY_NS = 60 * NS_PER_MIN
+
+
+def adapt(desk: Desk, before: Book) -> None:
+    """Drop the waiting questions if the voters or the instruments have changed."""
+    if (voting_setup(before), before.instruments) != (voting_setup(desk.book), desk.book.instruments):
+        desk.voting.documents.open, desk.voting.documents.due = {}, NEVER
+
+
+def search(desk: Desk, draft: QuestionAsked) -> None:
+    """Keep a question, and request passages for each of its instruments."""
+    state, now = desk.voting.documents, desk.now
+    until = now + (draft.deadline_at - now) // 3
+    queries = {part.instrument: _situation(desk, part) for part in draft.prompt if type(part) is PricePart}
+    draft = replace(draft, id=draft.question, occurred_at=now, observed_at=now)  # valid enough for a snapshot
+    state.open[draft.question] = Search(draft, until, dict.fromkeys(queries))
+    state.due = min(state.due, until)
+    for key, query in queries.items():
+        desk.emit(PassagesRequested, key, desk.cause, question=draft.question, query=query, deadline_at=until)
+
+
+def _situation(desk: Desk, price: PricePart) -> str:
+    """Describe an instrument's market in words, followed by its newest texts. Embeddings make little of numbers."""
+    regime = regime_of(desk.holdings[price.instrument].market)
+    move = price.return_since_ask * price.close
+    traits = {
+        "in an uptrend": price.ema_fast > price.ema_slow,
+        "in a downtrend": price.ema_fast < price.ema_slow,
+        "overbought": price.rsi > OVERBOUGHT,
+        "oversold": price.rsi < OVERSOLD,
+        "after a sharp rally": move > SHARP_ATRS * price.atr,
+        "after a sharp drop": move < -SHARP_ATRS * price.atr,
+    }
+    texts = [part.text[:HEADLINE_CHARS] for part in text_parts(desk, price.instrument)[:HEADLINES]]
+    return "\n".join([f"The market is {', '.join([regime, *filter(traits.get, traits)])}.", *texts])
+
+
+def record_passages(desk: Desk, event: PassagesRetrieved) -> None:
+    """Add the passages that pass the checks, and ask once every instrument of the question has its own."""
+    waiting, settings = desk.voting.documents.open.get(event.question), desk.book.documents
+    if not (waiting and settings) or waiting.found.get(event.key, ()) is not None:
+        return
+    sources, passed = [each.casefold() for each in desk.book.text.sources], []
+    for each in event.passages[: settings.passages]:
+        is_listed = not sources or each.source.casefold() in sources
+        if each.observed_at <= waiting.draft.observed_at and is_listed and (vetted := _vetted(each)):
+            passed.append(vetted)
+        else:
+            _alert(desk, f"{each.cites} is not known yet, of an unlisted source, or an injection")
+    waiting.found[event.key] = tuple(passed)
+    if event.failure:
+        _alert(desk, event.failure)
+    if None not in waiting.found.values():
+        _release(desk, event.question)
+
+
+@lru_cache(1024)
+def _vetted(passage: Passage) -> Passage | None:
+    if is_injection(f"{passage.source}: {passage.title}") or is_injection(passage.text):
+        return None
+    source, title = as_name(cleaned(passage.source)), as_name(cleaned(passage.title))
+    return replace(passage, source=source, title=title, text=cleaned(passage.text)[:PASSAGE_CHARS])
+
+
+def is_injection(text: str) -> bool:
+    """Return whether a text would be withheld if it were news."""
+    return screen(text).score >= FLAGGED_FROM
+
+
+def release_overdue(desk: Desk) -> None:
+    """Ask the questions whose passages are late."""
+    for question in [key for key, each in desk.voting.documents.open.items() if each.until <= desk.now]:
+        _alert(desk, "the search was too slow; check the gateway, or raise analysts.deadline_s")
+        _release(desk, question)
+
+
+def _release(desk: Desk, question: str) -> None:
+    state = desk.voting.documents
+    waiting, prompt = state.open.pop(question), list[PromptPart]()
+    state.reset_due()
+    for part in waiting.draft.prompt:
+        prompt += [part, *(waiting.found[part.instrument] or ())] if type(part) is PricePart else [part]
+    draft = replace(waiting.draft, prompt=tuple(prompt), prompt_sha256=digest_of(prompt))
+    if len(prompt) > MAX_PARTS or draft.contradiction():
+        _alert(desk, "it would be too long; lower documents.passages or text.max_texts")
+        draft = waiting.draft
+    ask(desk, draft)
+
+
+def _alert(desk: Desk, reason: str) -> None:
+    state = desk.voting.documents
+    if desk.now - state.alerted_at >= ALERT_EVERY_NS:
+        state.alerted_at = desk.now
+        desk.alert("warning", f"a question lacks passages: {reason}")

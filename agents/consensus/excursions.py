@@ -1,0 +1,46 @@
+"""Tracks the first, highest and lowest price since each open prediction.
+
+A market event counts if it follows the prediction in the journal and did not occur before it. A bar that began before
+the prediction counts with its close only: its high and low may be older.
+"""
+
+from __future__ import annotations
+
+from math import inf
+
+from quorum.agents.common.frame import BAR, Row
+from quorum.agents.state.voting import Predictions
+
+
+def follow_row(predictions: Predictions, row: Row, last: float) -> None:
+    """Widen the ranges by a market event whose price is `last`."""
+    kind, _, _, at, _, values, _, _ = row
+    began, (first, high, low) = (at - int(values[5]), values[:3]) if kind == BAR else (at, [last] * 3)
+    newest = predictions.open[-1]
+    if began >= newest.made_at and not newest.awaits:  # it counts in full for all of them
+        predictions.high, predictions.low = max(predictions.high, high), min(predictions.low, low)
+        return
+    for each in predictions.open:
+        if at < each.made_at:
+            continue
+        is_whole = began >= each.made_at or each.awaits == "open"
+        if each.awaits:
+            price, each.started_at = (first, each.made_at) if is_whole and kind == BAR else (last, at)
+            each.price = price if price > 0.0 else each.price  # no return is measured from below zero
+            each.awaits, each.high, each.low = "", price, price
+        each.high, each.low = max(each.high, high if is_whole else last), min(each.low, low if is_whole else last)
+
+
+def settle(predictions: Predictions) -> None:
+    """Give each prediction the range that they all share."""
+    if predictions.high > -inf:
+        for each in predictions.open:
+            each.high, each.low = max(each.high, predictions.high), min(each.low, predictions.low)
+        predictions.high, predictions.low = -inf, inf
+
+
+def restate(predictions: Predictions, factor: float) -> None:
+    """Multiply their prices by the factor of a split or a dividend."""
+    settle(predictions)
+    for each in predictions.open:
+        each.price, each.high, each.low = each.price * factor, each.high * factor, each.low * factor

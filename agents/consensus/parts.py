@@ -1,0 +1,192 @@
+"""Builds what a question shows about one instrument, and remembers what only these parts need."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import sqrt
+from typing import Any
+
+import numpy as np
+from msgspec.structs import replace
+
+from quorum.agents.common.frame import row_id
+from quorum.agents.common.position import sign
+from quorum.agents.consensus.chart import Chart, candles_of, latest
+from quorum.agents.consensus.slots import Source, value_on
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.text_window import text_parts, tone
+from quorum.agents.memory.recall import with_similar_trades
+from quorum.agents.series import bars as b
+from quorum.schemas.events.accounting import OutcomeMeasured
+from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, VerdictGiven
+from quorum.schemas.fields import as_name
+from quorum.schemas.prompts import mask_factors
+
+VOTES_SHOWN = 8
+"""Number of a model's earlier votes on an instrument that it sees."""
+_SIDES = {1: "long", -1: "short", 0: "flat"}
+
+
+def parts_of(desk: Desk, holding: Holding) -> tuple[PricePart, *tuple[PromptPart, ...]]:
+    """Return an instrument's parts, and note that it has been asked about."""
+    price = _price(desk, holding)
+    desk.voting.questions.asked[holding.name] = price.observed_at, price.close
+    others = [*_for_slots(desk, holding, price), *text_parts(desk, holding.name)]
+    return price, *others
+
+
+def _last_event(holding: Holding) -> tuple[str, int]:
+    """Return the id of an instrument's last market event, and when it was observed; 0 if it has had none."""
+    if holding.market.row is None:
+        return "", 0
+    kind, _, number, _, observed_at, values, id, _ = holding.market.row
+    return id or row_id(holding.name, kind, int(values[5]), number), observed_at
+
+
+def _price(desk: Desk, holding: Holding) -> PricePart:
+    market, (cites, seen_at), (count, sentiment) = holding.market, _last_event(holding), tone(desk, holding.name)
+    _, before = desk.voting.questions.asked.get(holding.name, (0, 0.0))
+    price = PricePart(
+        cites=cites,
+        observed_at=seen_at,
+        instrument=holding.name,
+        close=market.price,
+        return_since_ask=market.price / before - 1.0 if before > 0.0 else 0.0,
+        ema_fast=market.ema_fast,
+        ema_slow=market.ema_slow,
+        rsi=100.0 * (market.gain / moved) if (moved := market.gain + market.loss) > 0.0 else 50.0,
+        atr=market.atr,
+        volatility=sqrt(market.variance),
+        drawdown=market.close / market.peak - 1.0 if market.peak > 0.0 else 0.0,
+        bars=market.bars,
+        text_count=count,
+        text_sentiment=sentiment,
+    )
+    return with_similar_trades(desk, holding, price) if desk.book.rag and desk.book.rag.show_to_models else price
+
+
+def _for_slots(desk: Desk, holding: Holding, price: PricePart) -> Iterator[PromptPart]:
+    chart = desk.derived(Chart)
+    if terms := _terms(desk, holding, chart.slots):
+        yield TermsPart(cites=price.cites, observed_at=price.observed_at, **terms)
+    for source in chart.sources:
+        of = holding if source.instrument is None else desk.listed[source.instrument]
+        if part := _published(desk, source, of) if source.series else _from_candles(desk, source, of):
+            yield part
+    if "account" in chart.slots:
+        yield _account(desk, holding.trading, price)
+    if "votes" in chart.slots:
+        for model in desk.book.asked:
+            yield from desk.voting.questions.votes.get(f"{model} {price.instrument}", ())
+
+
+def _terms(desk: Desk, holding: Holding, slots: frozenset[str]) -> dict[str, Any]:
+    book, features = desk.book, desk.book.features
+    terms: dict[str, Any] = {}
+    if "indicators" in slots:
+        terms |= {
+            "bar_s": features.bar_s,
+            "periods": (features.ema_fast, features.ema_slow, features.rsi, features.atr),
+        }
+    if "horizon" in slots:
+        horizon_min = 0 if book.votes_on_weights else book.strategy.bias_ttl_min
+        terms |= {"horizon_min": horizon_min, "every_min": book.analysts.every_min}
+        if features.bar_s > 60 * book.analysts.every_min:
+            terms["bar_s"] = features.bar_s
+    if "costs" in slots:
+        bps = float(10_000 * (desk.fee(holding, 1) + desk.fee(holding, -1)))  # each seed has its own slippage
+        terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": holding.is_shortable}
+    if "rule" in slots:
+        terms["rule"] = _rule_opinion(desk, holding)
+    return terms
+
+
+def _rule_opinion(desk: Desk, holding: Holding) -> str:
+    """Return the side that the strategy wants. The book's own averages stand in for a built-in one.
+
+    They do not depend on fills, so books that differ only in their limits or stops share their questions.
+    """
+    market, stated, settings = holding.market, holding.signal.stated, desk.book.strategy
+    if settings.code or settings.rule == "external":
+        return _SIDES[0 if stated.is_spent else stated.side] if stated else "undecided"
+    side = sign(market.ema_fast - market.ema_slow)
+    return _SIDES[side] if side and market.bars >= desk.book.features.ema_slow else "undecided"
+
+
+def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart | ValuePart | None:
+    (cites, seen_at), kept = _last_event(holding), candles_of(desk, holding, source.bar_s)
+    forming = [kept.forming] if kept.forming and not source.graph else []
+    shown = [*kept.closed, *forming][-source.candles :]
+    candles = np.array([(x.open, x.high, x.low, x.close, x.volume, x.start) for x in shown], np.float64)
+    if not (seen_at and len(candles)):
+        return None
+    if source.graph:
+        price, size = mask_factors(holding.market.price, candles[:, b.VOLUME].tolist())
+        masked = value_on(source.graph, candles * (price, price, price, price, size, 1.0))
+        value = value_on(source.graph, candles)
+        return ValuePart(cites=cites, observed_at=seen_at, slot=source.slot, value=value, masked=masked)
+    first, high, low, close, volume, times = map(tuple, (candles.T + 0.0).tolist())
+    return CandlesPart(
+        cites=cites,
+        observed_at=seen_at,
+        slot=source.slot,
+        instrument=holding.name,
+        bar_s=source.bar_s,
+        last_price=holding.market.price,
+        opened_s=tuple(map(int, times)),
+        open=first,
+        high=high,
+        low=low,
+        close=close,
+        volume=volume,
+        is_forming=bool(forming),
+    )
+
+
+def _published(desk: Desk, source: Source, holding: Holding) -> ValuePart | None:
+    if not (found := latest(desk, holding, source.series)):
+        return None
+    cites = as_name(f"{found.key}/{found.name}/{found.about}/{found.observed_at}")  # its id, if it was imported
+    return ValuePart(cites=cites, observed_at=found.observed_at, slot=source.slot, value=found.value, about=found.about)
+
+
+def _account(desk: Desk, holding: Holding, price: PricePart) -> AccountPart:
+    position, equity = holding.position, float(desk.equity())
+    percent = 100 / equity if equity else 0.0
+    return AccountPart(
+        cites=price.cites,
+        observed_at=price.observed_at,
+        position_pct=float(desk.value(holding)) * abs(percent) + 0.0,
+        cash_pct=float(desk.cash()) * abs(percent) + 0.0,
+        positions=len([name for name in desk.active if desk.holdings[name].position.quantity]),
+        entry_price=float(holding.entry_price()) if position.quantity else None,
+        quantity=float(position.quantity) + 0.0,
+        equity=equity,
+        currency=desk.book.currency,
+    )
+
+
+def remember_vote(desk: Desk, event: VerdictGiven) -> None:
+    """Remember a BUY or a SELL. Its reasoning is not kept: an injection in it would reach every later question."""
+    is_known = event.model in desk.book.asked and event.instrument in desk.holdings
+    is_vote = event.action != "HOLD" and not event.question.startswith(ANALYSIS)
+    if "votes" in desk.derived(Chart).slots and is_known and is_vote:
+        votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
+        vote = VotePart(
+            cites=event.id,
+            observed_at=event.observed_at,
+            model=event.model,
+            action=event.action,
+            confidence=event.confidence,
+        )
+        pending = [each for each in votes if each.return_pct is None]
+        if len(pending) >= VOTES_SHOWN // 2:  # the older ones stay, or a long horizon would never show an outcome
+            votes.remove(pending[0])
+        votes[:] = vote, *votes[: VOTES_SHOWN - 1]
+
+
+def remember_outcome(desk: Desk, event: OutcomeMeasured) -> None:
+    """Add its outcome to a remembered vote."""
+    votes = desk.voting.questions.votes.get(f"{event.model} {event.instrument}", [])
+    votes[:] = [replace(x, return_pct=event.return_pct) if x.cites == event.prediction else x for x in votes]

@@ -1,0 +1,312 @@
+"""Combines the verdicts on a question into one signal once enough models agree, or the deadline passes.
+
+Only a model's first verdict counts, and only if it is on time. Failures and abstentions are not votes. If too few
+models take a side because some have failed, the fallback model's vote decides, provided that it took one. It never
+replaces a model that abstains. A question fails only after every model has answered or the deadline has passed, so the
+order of the answers does not matter.
+
+Votes may be weighted by measured accuracy. An action then wins if its models weigh more than `agree` - 1/2 equal votes.
+If `agree` is 2 or more, at least two models must agree. See docs/voting.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import takewhile
+from math import fsum
+from typing import Literal
+
+from quorum.agents.common.accuracy import EQUAL, WHOLE, weights_of
+from quorum.agents.common.actions import with_levels
+from quorum.agents.common.levels import plausible
+from quorum.agents.consensus.weights import agreed, feasible
+from quorum.agents.desk import Desk
+from quorum.agents.goals.votes import expected_weights
+from quorum.agents.rollout.stages import panel_of
+from quorum.agents.state.voting import OpenQuestion, next_deadline, takes_side, voting_setup
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, Vote
+from quorum.schemas.events.rollout import VOTING, ModelStageChanged
+from quorum.schemas.events.verdicts import (
+    PORTFOLIO,
+    Action,
+    PricePart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
+from quorum.schemas.fields import as_name
+
+ACTIONS: tuple[Action, ...] = ("BUY", "SELL", "HOLD")
+Result = ConsensusReached | ConsensusFailed
+SILENT = "no answer by the deadline"
+NOT_NEEDED = "not waited for"
+DEMOTED = "lost its vote"
+
+
+def adapt(desk: Desk, before: Book) -> None:
+    """Drop questions about instruments that have left the book, or all if the voting setup has changed."""
+    state = desk.voting.consensus
+    if voting_setup(before) != voting_setup(desk.book):
+        state.open.clear()
+        state.screening.clear()
+    known = {*desk.holdings, PORTFOLIO} if before.instruments == desk.book.instruments else desk.holdings
+    state.open = {key: question for key, question in state.open.items() if question.instrument in known}
+    state.due = next_deadline(state.open.values())
+
+
+def _screen_votes(desk: Desk) -> bool:
+    return desk.book.analysts.screen in desk.book.analysts.models
+
+
+def expect_votes(desk: Desk, event: QuestionAsked) -> None:
+    """Open a question. One to the screening model is not opened yet."""
+    if desk.book.analysts.screen not in event.models:
+        _open_question(desk, event).votes |= {model: None for model in event.models if model not in event.shadows}
+    elif _screen_votes(desk):
+        desk.voting.consensus.screening[event.question] = None
+
+
+def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
+    """Open a question, and count the screening model's answer if that model has a vote."""
+    state = desk.voting.consensus
+    question = OpenQuestion(instrument=event.instrument, deadline_at=event.deadline_at, votes={}, verdicts={})
+    for part in event.prompt:
+        if type(part) is PricePart and part.instrument == event.instrument:
+            question.price, question.atr = part.close, part.atr
+    if event.instrument == PORTFOLIO:
+        question.universe = {part.instrument: part.shortable for part in event.prompt if type(part) is PricePart}
+    if desk.book.consensus.weights == "accuracy":
+        question.weights = weights_of(
+            panel_of(desk, event.question).voters, state.accuracy, desk.book.consensus.prior_outcomes
+        )
+    state.open[event.question] = question
+    state.due = min(state.due, event.deadline_at)
+    if _screen_votes(desk):
+        question.votes[desk.book.analysts.screen] = None
+        if answer := state.screening.pop(event.question, None):
+            _count(desk, answer, question)
+    return question
+
+
+def strike(desk: Desk, event: ModelStageChanged) -> Sequence[Result]:
+    """Strike a model that has lost its vote from the open questions. The others decide them."""
+    if event.stage in VOTING:
+        return ()
+    model = event.model
+    struck = [(key, each) for key, each in desk.voting.consensus.open.items() if model in each.votes]
+    for _, question in struck:
+        question.votes[model] = _no_vote(question, model, DEMOTED)
+    return [result for key, question in struck for result in _conclude(desk, key, question)]
+
+
+def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
+    """Count a vote, or record that a model gave no usable answer."""
+    if event.model == desk.book.analysts.screen and event.question in desk.voting.consensus.screening:
+        desk.voting.consensus.screening[event.question] = event
+        return ()
+    question = desk.voting.consensus.open.get(event.question)
+    return _conclude(desk, event.question, question) if question and _count(desk, event, question) else ()
+
+
+def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
+    """Record an answer as a vote. Return False instead if it is late, unsolicited or the model's second."""
+    model, votes = event.model, question.votes
+    if event.observed_at > question.deadline_at or model not in votes or votes[model] is not None:
+        return False
+    if question.universe and isinstance(event, VerdictGiven):
+        is_sure = event.confidence and event.confidence >= desk.book.consensus.min_confidence
+        weights = feasible(event.weights, question.universe) if is_sure and event.weights is not None else None
+        confidence = 0.0 if weights is None else event.confidence
+        votes[model] = Vote(
+            model=model, action="HOLD", confidence=confidence, verdict=event.id, weights=weights, keeps=event.keeps
+        )
+    elif isinstance(event, VerdictGiven):
+        action, confidence = desk.voting.consensus.counted(event, desk.book)
+        question.verdicts[model], ignored = (
+            (event, "") if action == "HOLD" else plausible(event, question.price, question.atr)
+        )
+        weight = question.weights.get(model)
+        votes[model] = Vote(
+            model=model, action=action, confidence=confidence, verdict=event.id, weight=weight, ignored=ignored
+        )
+    else:
+        failure = as_name(f"{event.reason}: {event.detail}" if event.detail else event.reason)
+        votes[model] = _no_vote(question, model, failure, event.id)
+    return True
+
+
+def close_overdue(desk: Desk) -> Sequence[Result]:
+    """Close every question whose deadline has passed."""
+    now = desk.now
+    if now < desk.voting.consensus.due:
+        return ()
+    over = [(key, question) for key, question in desk.voting.consensus.open.items() if now >= question.deadline_at]
+    return [result for key, question in over for result in _conclude(desk, key, question, time_is_up=True)]
+
+
+def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_up: bool = False) -> Sequence[Result]:
+    """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
+    state, taken = desk.voting.consensus, [*filter(takes_side, filter(None, question.votes.values()))]
+    if question_id not in state.open:  # this event has decided a newer question, which closed this one
+        return ()
+    has_quorum, is_waiting = _suffice(desk, taken), not (time_is_up or all(question.votes.values()))
+    if has_quorum and question.universe:
+        if is_waiting:  # every answer may change the weights
+            return ()
+        result = _reached_on_portfolio(desk, question_id, question, taken)
+    elif has_quorum and (agreeing := _agreeing(desk, taken)):
+        result = _reached(desk, question_id, question, agreeing, is_fallback=False)
+    elif desk.book.consensus.fallback and (only := _fallback(desk, question, taken, time_is_up=time_is_up)):
+        result = _reached(desk, question_id, question, only, is_fallback=True)
+    elif is_waiting:
+        return ()
+    else:
+        result = _failed(desk, question_id, question, taken)
+    del state.open[question_id]
+    superseded = [*_supersede(desk, question)] if type(result) is ConsensusReached else []
+    state.due = next_deadline(state.open.values(), state.due)
+    return [*superseded, result]
+
+
+def _supersede(desk: Desk, decided: OpenQuestion) -> Iterator[Result]:
+    """End the older questions about the same instrument. Their late results would replace a vote on newer data."""
+    state, screen, name = desk.voting.consensus, desk.voting.screen, decided.instrument
+    ended: dict[str, tuple[Vote, ...]] = {}
+    for key, question in [*state.open.items()] if state.due < decided.deadline_at else ():
+        if question.instrument == name and question.deadline_at < decided.deadline_at:
+            ended[key] = _all_votes(state.open.pop(key), NOT_NEEDED)
+    asked_at = decided.deadline_at - desk.book.analysts.deadline_s * NS_PER_S
+    for key, request in [*takewhile(lambda each: each[1].observed_at < asked_at, screen.asked.items())]:
+        if request.instrument == name:
+            del screen.asked[key]
+            state.screening.pop(key, None)
+            screen.due, ended[key] = next_deadline(screen.asked.values(), screen.due), ()
+    for key, votes in ended.items():
+        yield desk.emit(
+            ConsensusFailed, name, desk.cause, instrument=name, question=key, reason="superseded", votes=votes
+        )
+
+
+def _agreeing(desk: Desk, taken: list[Vote]) -> list[Vote]:
+    """Return the votes for the action that has won, if any."""
+    for action in ACTIONS:
+        if _suffice(desk, agreeing := [vote for vote in taken if vote.action == action]):
+            return agreeing
+    return []
+
+
+def _fallback(desk: Desk, question: OpenQuestion, taken: list[Vote], *, time_is_up: bool) -> list[Vote]:
+    """Return the fallback model's vote if it took a side, and only the failures of others prevent a quorum."""
+    missing = [vote for vote in _all_votes(question, SILENT) if vote.failure]
+    waiting = [vote for vote in missing if not time_is_up and question.votes[vote.model] is None]
+    down = [vote for vote in missing if vote not in waiting]
+    is_needed = not _suffice(desk, taken + waiting) and _suffice(desk, taken + down)
+    return [vote for vote in taken if is_needed and vote.model == desk.book.consensus.fallback]
+
+
+def _suffice(desk: Desk, votes: Sequence[Vote]) -> bool:
+    """Return whether these votes win if they agree: by number, or by weight if votes are weighted."""
+    needed = desk.book.consensus.agree
+    if desk.book.consensus.weights != "accuracy":
+        return len(votes) >= needed
+    weight = sum([vote.weight or 0 for vote in votes], WHOLE)
+    return len(votes) >= min(2, needed) and 2 * weight > (2 * needed - 1) * EQUAL
+
+
+def _failed(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
+    """Emit `ConsensusFailed`. The reason is `no_quorum` only if the models that failed could have made a quorum."""
+    reason: Literal["disagreement", "no_quorum", "abstained"]
+    key, votes = question.instrument, _all_votes(question, SILENT)
+    if _suffice(desk, taken):
+        reason = "disagreement"
+    else:
+        reason = "no_quorum" if _suffice(desk, taken + [vote for vote in votes if vote.failure]) else "abstained"
+    failed = desk.emit(
+        ConsensusFailed, key, desk.cause, instrument=key, question=question_id, reason=reason, votes=votes
+    )
+    if reason == "disagreement" and _may_alert(desk, failed):
+        desk.alert("warning", f"{key}: the models disagree ({', '.join(map(_in_words, votes))})", key)
+    return failed
+
+
+def _may_alert(desk: Desk, failed: ConsensusFailed) -> bool:
+    """Return whether the book wants disagreement alerts and the last one is old enough."""
+    every = desk.book.consensus.disagreement_alert_min
+    now, last = failed.observed_at, desk.voting.consensus.alerted_at.get(failed.instrument)
+    if every is None or (last is not None and now - last < every * NS_PER_MIN):
+        return False
+    desk.voting.consensus.alerted_at[failed.instrument] = now
+    return True
+
+
+def _reached(
+    desk: Desk, question_id: str, question: OpenQuestion, agreeing: list[Vote], *, is_fallback: bool
+) -> Result:
+    """Emit the agreed action, with the weighted mean confidence and the most careful size, stop and target."""
+    action, weights = agreeing[0].action, [v.weight or 1 for v in agreeing]
+    directed = [question.verdicts[v.model] for v in agreeing] if action != "HOLD" else []
+    hints = [v.size_hint for v in directed if v.size_hint is not None]
+    stops = [v.stop_price for v in directed if v.stop_price is not None]
+    targets = [v.target_price for v in directed if v.target_price is not None]
+    nearest_stop, nearest_target = (max, min) if action == "BUY" else (min, max)
+    reached = ConsensusReached(
+        id="",
+        key=question.instrument,
+        occurred_at=0,
+        observed_at=0,
+        instrument=question.instrument,
+        question=question_id,
+        action=action,
+        confidence=fsum([v.confidence * w for v, w in zip(agreeing, weights, strict=True)]) / sum(weights, WHOLE),
+        agree=len(agreeing),
+        of=len(question.votes),
+        votes=_all_votes(question, NOT_NEEDED),
+        fallback=is_fallback,
+        size_hint=min(hints) if hints else None,
+        stop_price=nearest_stop(stops) if stops else None,
+        target_price=nearest_target(targets) if targets else None,
+    )
+    return desk.publish(reached if question.factor == 1.0 else with_levels(reached, question.factor))
+
+
+def _reached_on_portfolio(desk: Desk, question_id: str, question: OpenQuestion, taken: list[Vote]) -> Result:
+    """Emit the agreed weights. A position that the voters were not asked about keeps its own.
+
+    The last rebalance counts as done. Otherwise a vote for no change would undo it, and the next one would undo that.
+    """
+    present, agree = expected_weights(desk), desk.book.consensus.agree
+    asked = {key: present.get(key, 0.0) for key in question.universe}
+    answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
+    weights = present | agreed(asked, answers, agree)
+    return desk.emit(
+        ConsensusReached,
+        PORTFOLIO,
+        desk.cause,
+        instrument=PORTFOLIO,
+        question=question_id,
+        action="HOLD",
+        confidence=sorted(vote.confidence for vote in taken)[-agree],
+        agree=len(taken),
+        of=len(question.votes),
+        votes=_all_votes(question, SILENT),
+        weights={key: weight for key, weight in sorted(weights.items()) if weight},
+    )
+
+
+def _in_words(vote: Vote) -> str:
+    """Describe a vote without quoting text from the model."""
+    if not takes_side(vote):
+        return f"{vote.model} none"
+    return f"{vote.model} {vote.action} {vote.confidence:.2f}"
+
+
+def _all_votes(question: OpenQuestion, missing: str) -> tuple[Vote, ...]:
+    """Return the votes in the order in which the models were asked. `missing` is the failure of a silent model."""
+    return tuple([vote or _no_vote(question, model, missing) for model, vote in question.votes.items()])
+
+
+def _no_vote(question: OpenQuestion, model: str, failure: str, verdict: str = "") -> Vote:
+    weight = question.weights.get(model)
+    return Vote(model=model, action="HOLD", confidence=0.0, verdict=verdict, failure=failure, weight=weight)

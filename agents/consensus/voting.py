@@ -1,0 +1,74 @@
+"""The course of a vote: question, passages, screen, verdicts, result, and later its outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from quorum.agents.common.frame import Row
+from quorum.agents.consensus import chart, documents, excursions, outcomes, parts, questions, screen, tally
+from quorum.agents.consensus.tally import Result
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.rollout import rounds
+from quorum.agents.state.trading import Candle
+from quorum.agents.state.voting import Voting
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+
+
+def pass_time(desk: Desk) -> Sequence[Result]:
+    """Ask the questions that are due, and measure the predictions. Return the votes that their deadline has ended."""
+    documents.release_overdue(desk)
+    if desk.book.analysts.models:
+        questions.ask_on_schedule(desk)
+    screen.pass_over_silence(desk)
+    results = tally.close_overdue(desk)
+    for outcome in outcomes.measure_due(desk):
+        parts.remember_outcome(desk, outcome)
+    return results
+
+
+def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
+    """Count a model's answer, and return the votes that it ends."""
+    if isinstance(event, VerdictGiven):
+        rounds.record_verdict(desk, event)
+        outcomes.predict(desk, event)
+        parts.remember_vote(desk, event)
+    results = tally.count(desk, event)
+    screen.record_answer(desk, event)
+    return results
+
+
+def follow_row(desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle]) -> None:
+    """Note a market event, and the bars that it has closed."""
+    if predictions := desk.voting.outcomes.of.get(holding.name):
+        excursions.follow_row(predictions, row, holding.market.price)
+    for bar in closed:
+        chart.add_bar(desk, holding, bar)
+
+
+def restate(desk: Desk, action: ActionApplied) -> None:
+    """Keep a split or a dividend from counting as a move for or against a voter."""
+    state, key = desk.voting, action.key
+    if asked := state.questions.asked.get(key):
+        state.questions.asked[key] = asked[0], asked[1] * action.factor
+    if predictions := state.outcomes.of.get(key):
+        excursions.restate(predictions, action.factor)
+    chart.restate(desk, action)
+    rounds.restate(desk, action)
+    if action.action == "split":
+        for question in state.consensus.open.values():
+            if question.instrument == key:
+                question.factor *= action.factor
+        # A question that waits for passages would be asked at the old prices.
+        state.documents.open = {id: each for id, each in state.documents.open.items() if key not in each.found}
+        state.documents.reset_due()
+
+
+def adapt(desk: Desk, before: Book) -> None:
+    """Drop what new settings have made void."""
+    if not desk.has_voters:
+        desk.voting = Voting()
+    for module in questions, documents, screen, tally, chart:
+        module.adapt(desk, before)
+    desk.voting.outcomes.of = {name: each for name, each in desk.voting.outcomes.of.items() if name in desk.holdings}

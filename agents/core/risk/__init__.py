@@ -1,1 +1,0 @@
-"""Decides how much of the entries that the goals call for may be placed. Exits are never checked."""

@@ -1,0 +1,216 @@
+"""Makes a target the goal of its instrument. Nothing is placed here, so of several targets only the last one trades."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from operator import attrgetter
+
+from msgspec.structs import asdict
+
+from quorum.agents.common.money import ZERO, exact, level_on_tick, to_step, to_tick
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.sizer import is_too_small, kept, size_entries, whole_lots
+from quorum.agents.state.trading import Author, Goal, SizedLeg, Statement
+from quorum.schemas.events.targets import Leg, Levels, Target
+
+SAME = 1e-9
+"""Sizes that differ by less are the same."""
+_SIZE = attrgetter("size")
+
+
+def contradiction(legs: tuple[Leg, ...]) -> str:
+    """Return why some legs are no valid target, or an empty string."""
+    if any(leg.reduces and (leg.trigger or not leg.limit) for leg in legs):
+        return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
+    if len(legs) == 1:
+        return ""
+    now, sizes = [leg for leg in legs if not (leg.limit or leg.trigger)], [leg.size for leg in legs]
+    if len(now) > 1:
+        return "two positions to hold now; give all but one a `limit` or a `trigger`"
+    if now and not now[0].size:
+        return "FLAT beside other orders; give it a `limit`, or return it alone"
+    if legs and min(sizes) < 0.0 < max(sizes) and not all(leg.trigger for leg in legs):
+        return "orders on both sides, which only stop entries can be; give each a `trigger`"
+    is_repeated = len(set(sizes)) < len(sizes)
+    return "one position twice; each names all that is held at its price, as in 0.25, 0.5" if is_repeated else ""
+
+
+def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, author: Author = "strategy") -> None:
+    """Make a target the goal, and size it on this equity."""
+    target, resting = stated.target, []
+    old = _begin_goal(holding, Goal(target, stated.cause, stated.unit, _side_of(holding, target.legs), author=author))
+    for leg in target.legs:
+        if leg.limit or leg.trigger:
+            resting.append(leg)
+        elif leg.size and stated.unit == "weight":
+            _hold_weight(desk, holding, leg, abs(leg.size) * stated.scale, equity, stated.tolerance_pct)
+        elif leg.size:
+            _hold_fraction(desk, holding, target, leg, old)
+    if resting:
+        _rest(desk, holding, resting, old)
+    if holding.trade and holding.trade.managed and holding.goal.most < old.most:
+        holding.trade.managed.exit_kind = None
+    size_entries(desk, holding, equity)
+    desk.touch(holding)
+
+
+def _begin_goal(holding: Holding, goal: Goal) -> Goal:
+    """Put a goal without legs in place, which keeps the position and the levels of its side. Return the old goal."""
+    old, holding.goal, trade = holding.goal, goal, holding.trade
+    if goal.side == old.side:
+        goal.levels, goal.new_levels = old.levels, old.new_levels
+    if trade and trade.side != goal.side and not holding.position.quantity:  # it is between two futures contracts
+        holding.trade = None
+    goal.most, goal.timed_side = kept(holding, goal.side)[1], goal.side
+    return old
+
+
+def _side_of(holding: Holding, legs: tuple[Leg, ...]) -> int:
+    """Return the side to be on. Stop entries and exits leave a position as it is, and any other leg names its side."""
+    for leg in legs:
+        if not (leg.trigger or (leg.limit and not leg.size)):
+            return (leg.size > 0.0) - (leg.size < 0.0)
+    side = holding.goal.side
+    return side if holding.goal.most and kept(holding, side)[1] else 0
+
+
+def state_levels(goal: Goal, levels: Levels | None) -> None:
+    """Make these the levels of the whole position. Those that they leave out stay."""
+    if levels:
+        goal.levels, goal.new_levels = levels.over(goal.levels), levels.over(goal.new_levels)
+
+
+# The leg without a price
+
+
+def _hold_fraction(desk: Desk, holding: Holding, target: Target, leg: Leg, old: Goal) -> None:
+    goal, wanted = holding.goal, abs(leg.size)
+    size, quantity = kept(holding, goal.side)
+    before = old.target.legs if old.target and old.side == goal.side else ()
+    if before and _orders(holding, before) == _orders(holding, target.legs):
+        # A ladder that is stated again must not undo what its other legs have traded, or the levels they have set.
+        goal.now, goal.most = old.now, old.most
+        state_levels(goal, _changes(before[target.legs.index(leg)].levels, leg.levels))
+        return
+    state_levels(goal, leg.levels)
+    least_change = max(SAME, (desk.book.exits.min_resize_pct or 0.0) / 100 - SAME)
+    if old.now and old.now.side == goal.side and abs(old.now.size - wanted) < SAME and size < wanted + SAME:
+        goal.now = old.now
+        goal.most = min(goal.most, old.most) if holding.trade and holding.trade.managed else goal.most
+    elif quantity and wanted < size + least_change:
+        goal.most = quantity if wanted > size - least_change else reduced_to(holding, wanted)
+        goal.now = SizedLeg(goal.side, wanted, quantity=goal.most, is_firm=True)
+    else:
+        goal.now = SizedLeg(goal.side, wanted)
+    goal.now.levels = leg.levels
+
+
+def _orders(holding: Holding, legs: tuple[Leg, ...]) -> list[object]:
+    """Return legs without their levels. Prices are rounded, as a split has rounded those of the goal."""
+    tick = holding.instrument.tick_size
+    return [
+        (x.size, x.reduces, *(price and to_tick(exact(price), tick) for price in (x.limit, x.trigger))) for x in legs
+    ]
+
+
+def _changes(before: Levels | None, levels: Levels | None) -> Levels | None:
+    if before is None or levels is None:
+        return levels
+    return Levels(**{name: value for name, value in asdict(levels).items() if value != getattr(before, name)})
+
+
+def _hold_weight(desk: Desk, holding: Holding, leg: Leg, weight: float, equity: Decimal, tolerance_pct: float) -> None:
+    goal, price = holding.goal, exact(holding.market.price)
+    held, unit = goal.most, desk.unit(holding, price)
+    goal.now = SizedLeg(goal.side, weight, levels=leg.levels)
+    state_levels(goal, leg.levels)
+    if not held:
+        return
+    wanted = whole_lots(holding, exact(weight) * equity / unit) if unit > ZERO else held
+    gap = whole_lots(holding, abs(wanted - held))
+    if wanted and (gap * unit * 100 <= equity * exact(tolerance_pct) or is_too_small(holding, gap, price)):
+        goal.now.quantity, goal.now.is_firm, goal.most = held, True, max(held, wanted)
+    elif wanted < held:
+        goal.most = goal.now.quantity = held - gap if wanted else ZERO
+        goal.now.is_firm = True
+
+
+def size_late_reduction(desk: Desk, holding: Holding) -> None:
+    """Size the reduction to a weight again if prices have moved before its order could be sent."""
+    goal, held = holding.goal, holding.held(holding.goal.side)
+    if goal.now is None or held <= goal.most or goal.sized_at == desk.priced_seq:
+        return
+    is_sent = any(x.terms.role == "exit" and not x.is_canceling for x in holding.orders.working.values())
+    if not is_sent and (unit := desk.unit(holding, exact(holding.market.price))) > ZERO:
+        wanted = whole_lots(holding, exact(goal.now.size) * max(desk.equity(), ZERO) / unit)
+        goal.most = goal.now.quantity = wanted and held - whole_lots(holding, max(held - wanted, ZERO))
+        goal.now.is_firm = True
+
+
+def reduced_to(holding: Holding, size: float) -> Decimal:
+    """Return the quantity that is left of the position at a smaller size. Neither part may be too small to trade."""
+    held_size, held = kept(holding, holding.goal.side)
+    if not size or size >= held_size:
+        return held if size else ZERO
+    instrument, price = holding.instrument, abs(exact(holding.market.price))
+    stop = holding.trade.stop if holding.trade else None
+    least = max(instrument.lot_size, instrument.min_notional / instrument.multiplier / min(price, stop or price))
+    part = min(to_step(held * exact(1.0 - size / held_size), instrument.lot_size), whole_lots(holding, held - least))
+    return held if is_too_small(holding, part, price) else held - part
+
+
+# The legs that wait for a price
+
+
+def _rest(desk: Desk, holding: Holding, legs: list[Leg], old: Goal) -> None:
+    goal, tick = holding.goal, holding.instrument.at(desk.now).tick_size
+    held_size, held = kept(holding, goal.side)
+    size = goal.now.size if goal.now and goal.most < held else max(held_size, goal.now.size if goal.now else 0.0)
+    for leg in legs:
+        side, wanted = (leg.size > 0.0) - (leg.size < 0.0) or goal.side, abs(leg.size)
+        reduces = leg.reduces or not wanted
+        limit = level_on_tick(exact(leg.limit), tick, side if reduces else -side) if leg.limit else None
+        trigger = level_on_tick(exact(leg.trigger), tick, side) if leg.trigger else None
+        is_filling = any(
+            x.has_filled and x.terms.is_entry(side, limit, trigger) for x in holding.orders.working.values()
+        )
+        if side == goal.side and (not wanted or abs(wanted - held_size) < SAME or is_filling):
+            state_levels(goal, leg.levels)
+        if reduces and side == goal.side:
+            goal.trims.append(SizedLeg(side, wanted, limit, None, leg.levels))
+        elif not reduces and (side != goal.side or wanted > size + SAME):
+            goal.adds.append(SizedLeg(side, wanted, limit, trigger, leg.levels))
+        elif not reduces and wanted > (goal.now.size if goal.now else 0.0):
+            goal.reached.append(SizedLeg(side, wanted, limit, trigger, leg.levels))
+    goal.adds.sort(key=_SIZE)
+    goal.trims.sort(key=_SIZE, reverse=True)
+    _inherit_levels(goal, old)
+    if goal.adds and goal.side and not (held or goal.now):  # the first entry opens with all levels stated so far
+        state_levels(goal, goal.adds[0].levels)
+        goal.adds[0].levels = goal.levels
+    _keep_approved(holding, old)
+    size_trims(holding)
+
+
+def _inherit_levels(goal: Goal, old: Goal) -> None:
+    """Let a stop entry that opens a position keep the levels that it leaves out when it is moved."""
+    for side in 1, -1:
+        new, before = (next((leg for leg in each.adds if leg.side == side), None) for each in (goal, old))
+        if new and before and side not in (goal.side, old.side):
+            new.levels = new.levels.over(before.levels) if new.levels else before.levels
+
+
+def _keep_approved(holding: Holding, old: Goal) -> None:
+    """Let an entry that is stated again keep its quantity, so that its order keeps its place in the queue."""
+    approved = {(leg.side, leg.size, leg.limit, leg.trigger): leg for leg in old.adds if leg.is_firm}
+    for leg in holding.goal.adds:
+        before = approved.get((leg.side, leg.size, leg.limit, leg.trigger))
+        if before and before.levels == leg.levels:
+            leg.quantity, leg.is_firm, leg.price = before.quantity, True, before.price
+            leg.stop, leg.take_profit = before.stop, before.take_profit
+
+
+def size_trims(holding: Holding) -> None:
+    """Divide the position among the exits that wait for a price."""
+    for leg in holding.goal.trims:
+        leg.quantity = reduced_to(holding, leg.size)

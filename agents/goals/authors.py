@@ -1,0 +1,211 @@
+"""Decides whose target is an instrument's goal: an operator's, else that of a vote that leads, else the strategy's.
+
+The strategy's newest target and the last vote are remembered apart, so either can become the goal later.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.breakers.timetable import NOT_CURRENT
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.position import sign
+from quorum.agents.common.rejections import MAX_LAG_NS
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import votes
+from quorum.agents.goals.adoption import adopt, contradiction
+from quorum.agents.goals.progress import drop_entries
+from quorum.agents.goals.sizer import kept
+from quorum.agents.state.trading import Statement
+from quorum.agents.state.voting import is_voided
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
+from quorum.schemas.events.parts import SIDES
+from quorum.schemas.events.rollout import ModelStageChanged
+from quorum.schemas.events.targets import Leg, Target, TargetsStated, Unit
+from quorum.schemas.fields import MAX_NOTE_CHARS
+
+LATE_BARS = 2
+"""Age of its bar, in bars, from which another program's answer can only reduce."""
+
+MAX_WEIGHT = 1_000
+
+# The strategy
+
+
+def objection(desk: Desk, event: TargetsStated) -> str:
+    """Return why an answer is ignored as a whole, or an empty string."""
+    problems = (_wrong_target(desk, target, event.unit) for target in event.targets)
+    return _out_of_turn(desk, event) or next(filter(None, problems), "")
+
+
+def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
+    last, settings = desk.answers, desk.book.strategy
+    if settings.rule != "external" and not (settings.is_hosted and event.saw):
+        return "the book takes no targets from another program; set `strategy.rule: external`"
+    if not (event.saw or event.bar_end):
+        return "they do not say what they have seen; set `bar_end` to the end of the newest bar"
+    if event.saw >= event.seq or event.bar_end > desk.now + MAX_LAG_NS:
+        return "they name a bar or a journal entry of the future"
+    if event.epoch < last.epoch:
+        return f"a producer with the epoch {last.epoch} has taken over"
+    is_older = event.saw <= last.saw if event.saw else event.bar_end < last.bar_end
+    return "a newer answer or new settings have replaced them" if is_older else ""
+
+
+def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
+    if (name := target.instrument) not in desk.holdings:
+        return f"the book does not trade {name}"
+    if problem := contradiction(target.legs):
+        return f"{name} has {problem}"
+    for leg in target.legs:
+        if unit == "weight" and (leg.limit or leg.trigger):
+            return f"the weight of {name} has a price; weights trade at the market"
+        if not abs(leg.size) <= (most := 1 if unit == "fraction" else MAX_WEIGHT):
+            return f"{name} has the size {leg.size:g}; a {unit} is from -{most} to {most}"
+    return ""
+
+
+def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
+    """Remember each target of an answer, with its sizes multiplied by `scale`. All are sized on the same equity."""
+    answers = desk.answers
+    answers.saw, answers.bar_end = event.saw or answers.saw, event.bar_end or answers.bar_end
+    answers.epoch = event.epoch
+    for target in event.targets:
+        holding = desk.holdings[target.instrument].trading
+        stated = Statement(_unless_overtaken(desk, holding, event, target), event.id, event.unit, scale)
+        stated.tolerance_pct = event.tolerance_pct or 0.0
+        state(desk, holding, stated, equity)
+        if not event.saw and holding.clock.age(event.bar_end, desk.now) > LATE_BARS * desk.bar_s * NS_PER_S:
+            desk.alert("warning", f"{holding.name}: a target is over two bars old, and can only reduce", holding.name)
+            withdraw_entries(holding)
+
+
+def _unless_overtaken(desk: Desk, holding: Holding, event: TargetsStated, target: Target) -> Target:
+    """Return a target without the side that has ended since what the strategy saw."""
+    ending = holding.ending
+    is_unseen = ending.seq > event.saw if event.saw else ending.at > event.bar_end
+    if not (is_unseen and any(leg.size * ending.side > 0.0 for leg in target.legs)):
+        return target
+    text = f"{holding.name}: a target was overtaken ({ending.why}), and does not open that position again"
+    desk.alert("info", text, holding.name)
+    return replace(target, legs=tuple(leg for leg in target.legs if leg.size * ending.side < 0.0))
+
+
+def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
+    """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
+    signal, name = holding.lead.signal, holding.lead.name
+    size = next((leg.size for leg in stated.target.legs if not leg.reduces), None)
+    if size is None:
+        size = holding.goal.side * min(kept(holding, holding.goal.side)[0], 1.0)
+    before, signal.stated, stated.side = signal.stated, stated, sign(size)
+    if stated.unit == "fraction" and (before is None or stated.side != (0 if before.is_spent else before.side)):
+        reason = stated.target.reason
+        stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
+    if holding.goal.author == "strategy" and not _overrules(desk, holding):
+        adopt(desk, holding, stated, equity)
+    else:
+        desk.touch(holding)
+
+
+def withdraw_entries(holding: Holding) -> None:
+    """Let the strategy's last target keep what it has, and open nothing more."""
+    if holding.goal.author == "strategy":
+        drop_entries(holding)
+    if stated := holding.lead.signal.stated:
+        stated.target = replace(stated.target, legs=())
+
+
+def return_to_strategy(desk: Desk, holding: Holding) -> None:
+    """Make the strategy's newest target the goal again. If it has none, the position stays."""
+    stated = holding.lead.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)
+    if stated.is_spent:
+        stated = replace(stated, target=replace(stated.target, legs=(Leg(size=0.0),)))
+    adopt(desk, holding, stated, max(desk.equity(), ZERO))
+
+
+# The vote
+
+
+def record_vote(desk: Desk, vote: ConsensusReached) -> None:
+    """Remember a consensus on one instrument until it expires. It is a new signal."""
+    holding = desk.holdings[vote.instrument].trading
+    signal, lifetime = holding.lead.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    signal.vote, signal.vote_ends_at = vote, holding.lead.clock.after(desk.now, lifetime)
+    signal.is_vote_followed, signal.spent_side, holding.goal.sized_at = False, 0, 0
+    desk.touch(holding)
+
+
+def void_votes(desk: Desk, change: ModelStageChanged) -> None:
+    """Drop every vote that rests on a model which no longer votes. Positions stay."""
+    for holding in desk.listed:
+        if holding.signal.vote and is_voided(holding.signal.vote, change):
+            holding.signal.vote = None
+            desk.touch(holding.trading)
+
+
+def _overrules(desk: Desk, holding: Holding) -> bool:
+    """Return whether the vote is the goal: the book has no rule, or the vote is confident enough to differ from it."""
+    vote, settings, stated = votes.vote_on(desk, holding), desk.book.strategy, holding.lead.signal.stated
+    if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in holding.constraints:
+        return False
+    if settings.rule == "none":
+        return True
+    if desk.book.has_portfolio or (stated and stated.unit == "weight"):
+        return False
+    agrees = stated and not stated.is_spent and stated.side == SIDES[vote.action]
+    return settings.mode == "override" and vote.confidence >= settings.override_confidence and not agrees
+
+
+def follow_vote(desk: Desk, holding: Holding) -> None:
+    """Let the vote take over the goal or hand it back, and close a position that it is against."""
+    signal, vote = holding.lead.signal, votes.vote_on(desk, holding)
+    if holding.goal.request or holding is not holding.trading:
+        return
+    if vote and _overrules(desk, holding):
+        if not (signal.is_vote_followed and holding.goal.author == "vote"):
+            size = float(max(SIDES[vote.action], -holding.is_shortable))
+            stated = Statement(Target(instrument=holding.name, legs=(Leg(size=size),)), vote.id)
+            adopt(desk, holding, stated, max(desk.equity(), ZERO), "vote")
+            signal.is_vote_followed = True
+        if desk.book.strategy.rule != "none":
+            desk.wake(signal.vote_ends_at, holding)
+    elif holding.goal.author == "vote" and desk.book.strategy.rule != "none":
+        return_to_strategy(desk, holding)
+    if (trade := holding.trade) and not trade.ended_by and votes.closes(desk, holding, trade.side):
+        trade.ended_by, trade.rolled = "target", None
+        holding.trade = trade if holding.position.quantity else None
+
+
+# A vote on all weights
+
+
+def voted_weights(desk: Desk, vote: ConsensusReached) -> dict[str, float]:
+    """Return a vote's weights. One that it leaves as it is may have drifted above its limit, and is cut alone."""
+    expected, most = votes.expected_weights(desk), desk.limits.max_position_pct / 100
+    return {key: max(-most, min(x, most)) if x == expected.get(key) else x for key, x in (vote.weights or {}).items()}
+
+
+def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], scale: float) -> None:
+    """Make the voters' weights the goals. Where they vote for no change, the last rebalance goes on."""
+    expected, equity = votes.expected_weights(desk), max(desk.equity(), ZERO)
+    desk.answers.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
+    for name, holding in sorted(desk.holdings.items()):
+        weight = weights.get(name, 0.0)
+        if weight * scale != expected.get(name, 0.0) or (holding.wait and not holding.wait.for_exits_since):
+            said = {x.model: x.weights for x in vote.votes if x.weights is not None and name not in x.keeps}
+            answers = ", ".join(f"{model} {100 * each.get(name, 0.0):.4g} %" for model, each in said.items())
+            reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"
+            target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason[:MAX_NOTE_CHARS])
+            state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id), equity)
+
+
+def expire_weights(desk: Desk) -> None:
+    """Drop the increases that are left of the voters' weights."""
+    desk.answers.votes_end_at = NEVER
+    for holding in desk.listed:
+        withdraw_entries(holding)
+    desk.touch_all()

@@ -1,0 +1,189 @@
+"""Works out where stops and take-profits belong: those of an entry, and later those of the whole position."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.common.levels import MIN_DISTANCE, on_side
+from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.votes import backing
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_SHORTER_BARS
+from quorum.agents.state.trading import SizedLeg, Trade, Trigger
+from quorum.schemas.events.targets import Levels
+
+TICK_TRAIL_STEP = Decimal("0.001")
+"""Least move of a stop that trails ticks, as a share of the price. Following each tick would flood the venue."""
+_NONE = Levels()
+
+
+def tightest(side: int, one: Decimal | None, other: Decimal | None) -> Decimal | None:
+    """Return the stop that a position on this side meets first."""
+    if one is None or other is None:
+        return one or other
+    return one if (one > other) == (side > 0) else other
+
+
+def price_of(trigger: Trigger | None, fill: Decimal, way: int) -> Decimal | None:
+    """Return where a level lies for an entry at this price. It lies above the entry (`way` 1) or below it (-1)."""
+    return (trigger.price or fill + way * (trigger.distance or ZERO)) if trigger else None
+
+
+# Entries
+
+
+def set_own_levels(desk: Desk, holding: Holding, leg: SizedLeg, price: Decimal) -> None:
+    """Set the price at which an entry is expected to fill, and the levels that it would open a position with.
+
+    Of several stops, the nearest counts. A resting entry that is firm keeps all these, so that its order can stay.
+    """
+    goal, side = holding.goal, leg.side
+    if leg.is_firm and leg.price and leg is not goal.now:
+        return
+    if leg.trigger and side * (leg.trigger - price) > ZERO:
+        price = leg.trigger
+    leg.price = leg.limit if leg.limit and side * (price - leg.limit) > ZERO else price
+    levels = (goal.levels if leg is goal.now else leg.levels) or _NONE
+    tick, vote = holding.instrument.at(desk.now).tick_size, backing(desk, holding, side)
+    leg.stop = _own_stop(desk, holding, leg, levels, vote.stop_price if vote else None, tick)
+    leg.take_profit = _own_take_profit(desk, holding, leg, levels, vote.target_price if vote else None, tick)
+
+
+def _own_stop(
+    desk: Desk, holding: Holding, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
+) -> Trigger | None:
+    side, price, settings, stop = leg.side, leg.price, desk.book.strategy, None
+    if levels.stop:
+        stop = Trigger(level_on_tick(exact(levels.stop), tick, -side))
+    if settings.stop_atr:
+        stop = _nearer(leg, stop, Trigger(None, atr_distance(holding, settings.stop_atr, tick)))
+    for percent in levels.stop_pct, levels.trail_pct:
+        if percent:
+            stop = _nearer(leg, stop, _in_percent(percent, price, tick))
+    # A vote's stop that the price has passed counts only if there is no other. Risk then rejects the entry.
+    if voted and (stop is None or on_side(voted, float(price), -side)):
+        stop = _nearer(leg, stop, Trigger(level_on_tick(exact(voted), tick, -side)))
+    return stop
+
+
+def _own_take_profit(
+    desk: Desk, holding: Holding, leg: SizedLeg, levels: Levels, voted: float | None, tick: Decimal | None
+) -> Trigger | None:
+    if levels.take_profit:
+        return Trigger(level_on_tick(exact(levels.take_profit), tick, leg.side))
+    if levels.take_profit_pct:
+        return _in_percent(levels.take_profit_pct, leg.price, tick)
+    if levels.take_profit is not None:  # it was removed
+        return None
+    if voted and on_side(voted, float(leg.price), leg.side):
+        return Trigger(level_on_tick(exact(voted), tick, leg.side))
+    atrs = desk.book.strategy.target_atr
+    return Trigger(None, atr_distance(holding, atrs, tick)) if atrs else None
+
+
+def atr_distance(holding: Holding, atrs: float, tick: Decimal | None) -> Decimal:
+    """Return so many average true ranges, in whole ticks."""
+    return plain(to_tick(exact(max(atrs * holding.market.atr, MIN_DISTANCE * abs(holding.market.price))), tick))
+
+
+def _in_percent(percent: float, price: Decimal, tick: Decimal | None) -> Trigger:
+    return Trigger(None, plain(distance_of(price, exact(percent), tick)), plain(exact(percent)))
+
+
+def _nearer(leg: SizedLeg, stop: Trigger | None, other: Trigger) -> Trigger:
+    own, others = price_of(stop, leg.price, -leg.side), price_of(other, leg.price, -leg.side)
+    return stop if stop and tightest(leg.side, others, own) == own else other
+
+
+def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trigger | None]:
+    """Return the stop and the take-profit that an entry is placed with.
+
+    An add shares those of its position, so that all parts close together. It keeps its own stop if that is a nearer
+    price, and its own take-profit if that is a price, or if it would fill beyond the position's.
+    """
+    side, trade, goal = leg.side, holding.trade, holding.goal
+    if trade and trade.side == side and not trade.ended_by:
+        stop, profit = trade.stop, trade.take_profit
+    else:
+        first = goal.now if goal.now and goal.now.side == side else next(x for x in goal.adds if x.side == side)
+        if first is leg:
+            return leg.stop, leg.take_profit
+        tick = holding.instrument.tick_size
+        stop = level_on_tick(price_of(first.stop, first.price, -side), tick, -side)
+        profit = level_on_tick(price_of(first.take_profit, first.price, side), tick, side)
+    own = _NONE if leg is goal.now else leg.levels or _NONE
+    is_nearer = own.stop and leg.stop and tightest(side, stop, leg.stop.price) != stop
+    keeps_stop = not stop or is_nearer or ((own.stop or own.stop_pct) and side * (leg.price - stop) <= ZERO)
+    keeps_profit = own.take_profit or (own.take_profit_pct and profit and side * (profit - leg.price) <= ZERO)
+    shared_profit = Trigger(profit) if profit else None
+    return leg.stop if keeps_stop else Trigger(stop), leg.take_profit if keeps_profit else shared_profit
+
+
+# Open positions
+
+
+def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
+    """Apply the goal's new levels to a position, trail its stop, and return where the stop should now be.
+
+    A stop entry on the other side reverses the position, so the stop is no farther away than its trigger.
+    """
+    goal, side = holding.goal, trade.side
+    if goal.new_levels:
+        _take_levels(holding, trade, goal.new_levels, holding.instrument.at(desk.now).tick_size)
+        goal.new_levels = None
+    if trade.trail_pct:
+        _trail(holding, trade, holding.instrument.at(desk.now).tick_size)
+    stop = tightest(side, trade.stated_stop, trade.widest_stop)
+    for leg in goal.adds:
+        if leg.side != side:
+            stop = tightest(side, stop, leg.trigger)
+    return stop
+
+
+def move_stop(trade: Trade, stop: Decimal | None) -> None:
+    """Put a stop in force. A wider one also applies to the adds that had their own."""
+    if tightest(trade.side, trade.stop, stop) != stop:
+        trade.stops = {}
+    trade.stop = stop
+
+
+def keep_stop(trade: Trade) -> None:
+    """Settle for the stop in force, after risk has refused a wider one."""
+    trade.stated_stop = trade.stop
+
+
+def _take_levels(holding: Holding, trade: Trade, levels: Levels, tick: Decimal | None) -> None:
+    def level(price: float | None, percent: float | None, way: int) -> Decimal | None:
+        if not percent:
+            return level_on_tick(exact(price), tick, way) if price else None
+        entry = trade.rolled[1] if trade.rolled else holding.entry_price()
+        entry = round(entry / tick, 6) * tick if tick else entry  # the rounding of an average must not cost a tick
+        return level_on_tick(entry + way * distance_of(entry, exact(percent), tick), tick, way)
+
+    if levels.stop is not None or levels.stop_pct is not None:
+        trade.stated_stop = level(levels.stop, levels.stop_pct, -trade.side)
+    if levels.take_profit is not None or levels.take_profit_pct is not None:
+        trade.take_profit = level(levels.take_profit, levels.take_profit_pct, trade.side)
+    if levels.trail_pct is not None:
+        trade.trail_pct = levels.trail_pct
+
+
+def _trail(holding: Holding, trade: Trade, tick: Decimal | None) -> None:
+    """Let the stop follow the last price, and ask for a decision at the price that would move it next."""
+    market, side, price = holding.market, trade.side, exact(holding.market.price)
+    factor, step = 1 - side * exact(trade.trail_pct) / 100, price_step(price, tick)
+    if market.source not in (FROM_BARS, FROM_SHORTER_BARS):
+        step = max(step, abs(price) * TICK_TRAIL_STEP)
+    stop = trade.widest_stop
+    if not stop or (market.priced_at >= trade.opened_at and side * (price * factor - stop) >= step):
+        stop = trade.widest_stop = level_on_tick(price * factor, tick, -side) or step
+        trade.widest_kind = "trailing_stop"
+    watch_gain(holding, side, float((stop + side * step / 2) / factor))
+
+
+def watch_gain(holding: Holding, side: int, price: float) -> None:
+    """Ask for a decision once the price has moved beyond this one, in favor of a side."""
+    if side > 0:
+        holding.quiet_to = min(holding.quiet_to, price)
+    else:
+        holding.quiet_from = max(holding.quiet_from, price)

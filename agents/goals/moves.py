@@ -1,0 +1,176 @@
+"""The built-in exits, and the moves that an exit may yield.
+
+Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
+always tighter. The arithmetic needs `money.CONTEXT`.
+
+An exit is a function of the position and of its setting's value. It yields moves, and changes only what it remembers of
+the position. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
+several times at every price of an open position, unless the row says that it `plans_ahead`.
+
+A move is made when the price is `at_or_above` its level: at once, if the price is there already. To act on a loss,
+move the stop there, or compare `price` and then yield a move at ANY_PRICE.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+from typing import NamedTuple
+
+from quorum.agents.common.calendar import Clock
+from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.state.trading import ExitMemory, Managed
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.book.exits import EXITS, ExitSettings, TakeProfit
+from quorum.schemas.events.execution import ExitKind
+
+ANY_PRICE = Decimal("-Infinity")
+NO_PRICE = Decimal("Infinity")
+UNMEASURED_STEP = Decimal("0.001")
+"""Least move of a stop while there is no ATR, as a share of the first price."""
+
+
+class OpenPosition(NamedTuple):
+    """A position as it is now."""
+
+    position: Managed
+    instrument: Instrument
+    quantity: Decimal
+    price: Decimal
+    """The last price. Like `break_even`, it is signed: negative for a short."""
+    break_even: Decimal
+    stop: Decimal
+    """ANY_PRICE if it has none."""
+    settings: ExitSettings
+    now: int
+    """Time of the event that is being answered, in ns."""
+    clock: Clock
+    """Measures the instrument's trading time."""
+
+    def memory(self, setting: str) -> ExitMemory:
+        """Return what the exit with this setting remembers. Raises KeyError if there is no such exit."""
+        if setting not in EXITS:
+            raise KeyError(f"{setting} is not the setting of an exit")
+        return self.position.memories.setdefault(setting, ExitMemory())
+
+    def atrs(self, count: float) -> Decimal:
+        """Return a distance in whole ticks, at least one, with the sign of `count`."""
+        distance = to_tick(exact(abs(count)) * self.position.atr, self.instrument.tick_size)
+        return -distance if count < 0 else distance
+
+    def after_gain(self, count: float) -> Decimal:
+        """Return the price at which the position has gained this many ATRs. Without an ATR, it is out of reach."""
+        return self.position.first_price + self.atrs(count) if self.position.atr else NO_PRICE.copy_sign(exact(count))
+
+    def on_tick(self, stop: Decimal) -> Decimal:
+        """Round a stop to a tick, away from the market."""
+        side = self.position.side
+        return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
+
+    def step(self) -> Decimal:
+        """Return the least distance by which the stop moves."""
+        step = self.atrs(self.settings.min_step_atr)
+        return step if self.position.atr else max(step, abs(self.position.first_price) * UNMEASURED_STEP)
+
+    def part(self, quantity: Decimal) -> Decimal:
+        """Return a quantity to close, cut so that the stop can still trade the rest; 0 if it is too small itself."""
+        lot, least = self.instrument.lot_size, self.instrument.min_notional / self.instrument.multiplier
+        price = abs(self.price)
+        rest = max(lot, least / min(price, abs(self.stop) or price))
+        part = floor_to_step(max(min(quantity, self.quantity - rest), ZERO), lot)
+        return part if part * price >= least else ZERO
+
+
+class Tighten(NamedTuple):
+    """Move the stop, unless it is tighter already."""
+
+    at_or_above: Decimal
+    stop: Decimal
+    kind: ExitKind = "trailing_stop"
+
+
+class Reduce(NamedTuple):
+    """Reduce the position to `keep`. No `Add` follows a reduction.
+
+    It waits while the part to close, or the rest, would be too small to trade.
+    """
+
+    at_or_above: Decimal
+    keep: Decimal
+    """The quantity that remains; 0 closes all. Derive it from `position.largest`, so that a repeat closes no more."""
+    reason: str
+    profit_atr: float = 0.0
+    """The level of `take_profits` to mark as done, in ATRs, even if its part is too small. Other exits have none."""
+
+
+class Add(NamedTuple):
+    """Add a fraction of the first entry."""
+
+    at_or_above: Decimal
+    fraction: Decimal
+    reason: str
+
+
+class Close(NamedTuple):
+    """Close the position at a price, or when the time is `due`, in ns. Its side then waits for a new signal."""
+
+    at_or_above: Decimal
+    """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
+    reason: str
+    due: int = NEVER
+    kind: ExitKind = "early_exit"
+
+
+Move = Tighten | Reduce | Add | Close
+
+
+def trail_by_atr(current: OpenPosition, atrs: float) -> Iterator[Move]:
+    """Let the stop follow the price at a distance in ATRs."""
+    if current.position.atr:
+        distance = current.atrs(atrs)
+        yield _trail(current, current.stop + current.step() + distance, current.price - distance)
+
+
+def trail_by_percent(current: OpenPosition, percent: float) -> Iterator[Move]:
+    """Let the stop follow the price at a distance in percent."""
+    factor = 1 - current.position.side * exact(percent) / 100
+    yield _trail(current, (current.stop + current.step()) / factor, current.price * factor)
+
+
+def _trail(current: OpenPosition, trigger: Decimal, stop: Decimal) -> Tighten:
+    gain = current.settings.trail_after_atr
+    return Tighten(max(current.after_gain(gain), trigger) if gain else trigger, current.on_tick(stop))
+
+
+def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
+    """Move the stop to where the trade loses nothing."""
+    if (stop := current.on_tick(current.break_even)) > current.stop:
+        yield Tighten(max(current.after_gain(gain), stop + current.step()), stop, "break_even_stop")
+
+
+def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
+    """Close a position whose time is up."""
+    due = current.clock.after(current.position.opened_at, minutes * NS_PER_MIN)
+    yield Close(NO_PRICE, f"the position has been open for {minutes} minutes", due, "time_exit")
+
+
+def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
+    """Close parts at certain gains. A part includes the earlier ones that the price has jumped over."""
+    position, percent = current.position, ZERO
+
+    def take(atrs: float, quantity: Decimal) -> Reduce:
+        reason = f"the position has gained {atrs:g} ATRs"
+        return Reduce(current.after_gain(atrs), current.quantity - quantity, reason, atrs)
+
+    for level in levels:
+        if level.at_atr > position.taken_atr:
+            percent += exact(level.close_pct)
+            yield take(level.at_atr, current.part(position.largest * percent / 100))
+
+
+def add_on_gain(current: OpenPosition, gain: float) -> Iterator[Move]:
+    """Add after each further gain."""
+    trigger = current.position.added_at + current.atrs(gain) if current.position.atr else NO_PRICE
+    yield Add(trigger, exact(current.settings.add_pct) / 100, "the price has moved in its favor")

@@ -1,0 +1,314 @@
+"""Removes from a goal what fills, time and refusals have settled. The position alone could not tell that later."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.levels import on_side
+from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.adoption import size_trims, state_levels
+from quorum.agents.goals.levels import atr_distance, tightest
+from quorum.agents.goals.votes import backing
+from quorum.agents.ingestion.indicators import measured_atr
+from quorum.agents.state.trading import Ending, Lot, Managed, Order, SizedLeg, Terms, Trade, Why
+from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.execution import AT_LIMIT, NO_ROOM, OrderFilled
+from quorum.schemas.events.targets import Levels
+
+_IN_WORDS: dict[Why, str] = {
+    "stop": "its stop has closed the position",
+    "take-profit": "its take-profit has closed the position",
+    "time limit": "its time is up",
+    "limit exit": "its limit exit has closed the position",
+    "exit": "one of the book's exits closes the position",
+    "closed": "its position was closed, and it has no entry left",
+    "passed": "its entry was rejected, because the price had passed its stop or its take-profit",
+    "refused": "its entry was rejected",
+    "manual": "after a manual trade, it must return something else before it enters again",
+}
+
+
+def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
+    """Want nothing more on one side until the next target. A stop entry on the other side goes on."""
+    goal, trade = holding.goal, holding.trade
+    others = [leg for leg in goal.adds if leg.side != side]
+    if goal.side == side or len(others) < len(goal.adds):
+        goal.adds, holding.lead.signal.spent_side = others, side
+        if goal.author == "strategy":
+            end_signal(desk, holding, side, why)
+    if goal.side == side:
+        goal.side, goal.most, goal.now, goal.trims, goal.levels, goal.new_levels = 0, ZERO, None, [], None, None
+        goal.reached = []
+    if trade and trade.side == side:
+        trade.ended_by, trade.rolled = why, None
+        holding.trade = trade if holding.held(side) else None
+    desk.touch(holding)
+
+
+def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
+    """Tell the strategy, and the log, that the book no longer follows its target on one side."""
+    holding.ending, name = Ending(desk.seq, side, why, desk.now), holding.lead.name
+    stated, goal = holding.lead.signal.stated, holding.goal
+    if stated and (goal.adds or goal.side == -side != 0):
+        stated.side = -side
+    elif stated and not stated.is_spent:
+        stated.is_spent = True
+        if stated.unit == "fraction":
+            reason = f"the strategy wants flat: {_IN_WORDS[why]}"
+            desk.emit(PositionWanted, name, desk.cause, instrument=name, position=0.0, reason=reason)
+
+
+def drop_entries(holding: Holding) -> None:
+    """Keep what is held, and enter nothing more until the next target, even if that is the same."""
+    goal = holding.goal
+    goal.now, goal.adds, goal.reached, goal.lapses_at = None, [], [], NEVER
+    goal.target = goal.target and replace(goal.target, legs=())
+
+
+def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") -> None:
+    """Give up an entry for good, with those above it. If it was to open the position, that ends its side."""
+    goal = holding.goal
+    if not holding.reach(leg.side):
+        give_up(desk, holding, leg.side, why)
+        return
+    if leg is goal.now:
+        leg.quantity, leg.is_firm = min(leg.quantity, holding.held(leg.side)), True
+    if not leg.extra:
+        goal.adds = [each for each in goal.adds if each.side != leg.side or each.size < leg.size]
+    if holding.trade and holding.trade.managed:
+        desk.touch(holding)
+
+
+def is_tried_once(holding: Holding, leg: SizedLeg) -> bool:
+    """Return whether an entry is dropped if it fails. An operator's trade and an add on a gain are for their moment."""
+    return bool(leg.extra or holding.goal.request)
+
+
+def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
+    """Want nothing more on either side until the next target."""
+    for side in 1, -1:
+        give_up(desk, holding, side, why)
+
+
+def pass_time(desk: Desk, holding: Holding) -> None:
+    """End a goal at its time limit, or schedule a clock tick for that."""
+    if holding.goal.lapses_at <= desk.now:
+        drop_entries(holding)
+    desk.wake(holding.goal.lapses_at, holding)
+    target = holding.goal.target
+    if target and target.until > desk.now:
+        desk.wake(target.until, holding)
+    elif target and target.until and holding.goal.timed_side:
+        give_up(desk, holding, holding.goal.timed_side, "time limit")
+    elif target and target.until:
+        give_up_all(desk, holding, "time limit")
+
+
+def settle_for(holding: Holding, leg: SizedLeg, quantity: Decimal) -> None:
+    """Make a leg firm at this position. A cut is final, or every new price would trade a little more."""
+    cut, leg.quantity, leg.is_firm = leg.quantity - quantity, quantity, True
+    for above in holding.goal.adds if cut else ():
+        if above.side == leg.side and above.size > leg.size and not above.is_firm:
+            above.quantity -= cut
+
+
+def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
+    """Note that an entry has ended unfilled, or in part.
+
+    If a limit or the balance has left no room for its rest, it counts as complete. After a halt, and for an entry at
+    the market, what is missing is sized anew, because it may be long until it is placed.
+    """
+    goal, terms, trade = holding.goal, entry.terms, holding.trade
+    for leg in (goal.now, *goal.adds):
+        if leg is None or not terms.is_entry(leg.side, leg.limit, leg.trigger):
+            continue
+        held = holding.held(leg.side)
+        if reason in (AT_LIMIT, NO_ROOM) and trade and held and (leg.is_firm or not entry.has_filled):
+            settle_for(holding, leg, min(leg.quantity, held))
+            trade.size, goal.adds = max(trade.size, leg.size), [each for each in goal.adds if each is not leg]
+        elif leg.schedule and not entry.is_canceling:
+            continue
+        elif is_tried_once(holding, leg):
+            drop_leg(desk, holding, leg)
+        elif leg.quantity > held and (leg is goal.now or desk.constrained(holding, "stop", "close")):
+            leg.is_firm, leg.schedule = bool(trade and trade.rolled), None
+
+
+def size_again(holding: Holding) -> None:
+    """Let the entries that have not filled be sized anew."""
+    goal = holding.goal
+    goal.sized_at = 0
+    for leg in (goal.now, *goal.adds):
+        if leg and leg.quantity > holding.held(leg.side):
+            leg.is_firm, leg.schedule = False, None
+
+
+def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
+    """Do not buy back what a fee in the traded coin, dust or a write-off has taken."""
+    side, goal = 1 if before > ZERO else -1, holding.goal
+    if not holding.held(side):
+        give_up(desk, holding, side, "closed")
+    elif goal.side == side:
+        goal.most += (change := holding.held(side) - abs(before))
+        for leg in (goal.now, *goal.adds):
+            if leg and leg.side == side:
+                leg.quantity += change
+        size_trims(holding)
+
+
+# Fills
+
+
+def follow_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None, before: Decimal) -> None:
+    """Bring the goal and the trade up to date with a fill that has been booked. `before` is the earlier position."""
+    side = 1 if fill.side == "buy" else -1
+    if before * side < ZERO:
+        _reduced(desk, holding, -side, order, abs(before))
+    if (lot := holding.orders.lots.get(fill.order)) and lot.held:
+        _increased(desk, holding, fill, lot, max(before * side, ZERO))
+
+
+def _reduced(desk: Desk, holding: Holding, side: int, order: Order | None, before: Decimal) -> None:
+    goal, trade, held = holding.goal, holding.trade, holding.held(side)
+    if trade and not trade.ended_by:
+        if order and _is_abandoned(holding, trade, before):
+            trade.ended_by = "target"
+        elif order is None or order.protects:
+            why: Why = "closed" if order is None else "stop" if order.terms.role == "stop" else "take-profit"
+            give_up(desk, holding, side, why)
+        elif order.terms.limit and order.terms.role == "exit" and goal.side == side:
+            _trimmed(desk, holding, trade, before)
+        elif trade.rolled:
+            return
+        elif goal.now and goal.side == side and goal.now.quantity == held:
+            trade.size = goal.now.size
+        else:
+            trade.size *= float(held / before)
+            if goal.unit == "weight":  # an older exit may have sold more than the newest weight allows
+                size_again(holding)
+    if not held:
+        _closed(desk, holding, side)
+
+
+def _closed(desk: Desk, holding: Holding, side: int) -> None:
+    goal = holding.goal
+    if holding.trade and holding.trade.ended_by not in (None, "target"):
+        holding.lead.signal.spent_side = side  # a vote from before the last fill is no new signal
+    holding.trade = None
+    if goal.now and goal.now.side == side:
+        goal.now.extra, goal.now.at_most = 0.0, None
+    goal.adds, goal.reached = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size), []
+    if goal.side == side and (goal.request or not (goal.now or goal.adds)):
+        give_up(desk, holding, side, "closed")
+    elif goal.side == side:  # a constraint has closed it, so it is entered afresh once that is lifted
+        size_again(holding)
+
+
+def _is_abandoned(holding: Holding, trade: Trade, held: Decimal) -> bool:
+    """Return whether a rule has left a position, or has come back before the exit could be canceled.
+
+    Once such a position shrinks, it is closed. The new signal gets an entry of its own, with a new stop. A weight
+    keeps what is left.
+    """
+    if holding.goal.unit == "weight" or trade.rolled:
+        return False
+    at_market, orders = Terms("exit", -trade.side), holding.orders.working.values()
+    is_recalled = any(x.is_canceling and x.terms == at_market and x.open >= held for x in orders)
+    return is_recalled or holding.goal.side != trade.side
+
+
+def _trimmed(desk: Desk, holding: Holding, trade: Trade, before: Decimal) -> None:
+    goal, held = holding.goal, holding.held(trade.side)
+    if not held:
+        give_up(desk, holding, trade.side, "limit exit")
+        return
+    trade.size *= float(held / before)
+    for leg in [leg for leg in goal.trims if held <= leg.quantity < before]:
+        goal.trims.remove(leg)
+        state_levels(goal, leg.levels)
+        trade.size = leg.size if leg.quantity == held else trade.size
+    goal.most, goal.now, goal.reached = min(goal.most, held), None, []
+    if trade.rolled:
+        trade.rolled = trade.rolled[0] - (before - held), trade.rolled[1]
+
+
+def _increased(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, before: Decimal) -> None:
+    goal, side, held = holding.goal, lot.side, holding.held(lot.side)
+    legs = [leg for leg in (goal.now, *goal.adds) if leg and leg.side == side and leg.quantity > before]
+    trade = holding.trade if holding.trade and holding.trade.side == side else None
+    if legs and not before and goal.side != side and not goal.now:  # of two stop entries, this one has filled first
+        goal.side, goal.most, goal.levels, goal.new_levels, goal.trims = side, ZERO, None, None, []
+        goal.adds = [leg for leg in goal.adds if leg.side == side]
+    if trade is None:
+        trade = holding.trade = _opened(desk, holding, fill, lot, legs[0] if legs else None)
+    elif trade.rolled and not before:
+        trade.entry_offset, trade.rolled, trade.size = trade.rolled[1] - fill.price, None, 0.0
+    else:
+        _added(trade, fill, lot, legs[0] if legs else None, float(before / held))
+    if managed := trade.managed:
+        managed.largest, managed.opening = max(managed.largest, held), managed.opening if trade.adds else held
+    if legs and goal.side == side and not trade.ended_by:
+        _reach_legs(holding, trade, legs, before)
+        before = legs[-1].quantity
+    if held > before:  # no leg asks for this any more, but the next target must know that it is held
+        trade.size += lot.size * float((held - before) / lot.ordered)
+
+
+def _opened(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, leg: SizedLeg | None) -> Trade:
+    """Begin a trade with the levels that its entry was placed with."""
+    side, goal, stop = lot.side, holding.goal, lot.stop.price if lot.stop else None
+    trade = Trade(side, min(fill.occurred_at, desk.now), stated_stop=stop, stop=stop)
+    trade.take_profit = lot.take_profit.price if lot.take_profit else None
+    levels = leg and (goal.levels if leg is goal.now else leg.levels)
+    trade.trail_pct = (levels and levels.trail_pct) or 0.0
+    if desk.exits:
+        first, atr = side * fill.price, measured_atr(desk, holding)
+        trade.managed = Managed(side=side, opened_at=trade.opened_at, first_price=first, added_at=first, atr=atr)
+        if not atr:
+            text = "the ATR is not measured yet; any exits and adds that count in ATRs wait for it"
+            desk.alert("info", f"{holding.name}: {text}", holding.name)
+    if stop and (trade.trail_pct or desk.uses_atr or desk.has_voters):
+        tick, atrs = holding.instrument.at(desk.now).tick_size, desk.book.strategy.stop_atr
+        distances = [atr_distance(holding, atrs, tick)] if atrs else []
+        distances += [distance_of(fill.price, exact(trade.trail_pct), tick)] if trade.trail_pct else []
+        if (vote := backing(desk, holding, side)) and (voted := on_side(vote.stop_price, float(fill.price), -side)):
+            distances.append(abs(fill.price - exact(voted)))
+        if distances:
+            trade.widest_stop = tightest(-side, stop, level_on_tick(fill.price - side * min(distances), tick, -side))
+    return trade
+
+
+def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
+    if lot.held == fill.quantity and not (leg and leg.has_filled):
+        trade.adds += 1
+        if trade.managed and leg and leg.extra:
+            trade.managed.adds += 1
+        if lot.stop and lot.stop.price and tightest(trade.side, trade.stop, lot.stop.price) != trade.stop:
+            trade.stops[fill.order] = lot.stop.price
+    if trade.adds:
+        trade.entry_offset *= exact(share_before)
+
+
+def _reach_legs(holding: Holding, trade: Trade, legs: list[SizedLeg], before: Decimal) -> None:
+    """Count an increase towards the legs above the earlier position, and drop the resting ones that it completes."""
+    goal, held = holding.goal, holding.held(trade.side)
+    for leg in legs:
+        leg.has_filled = True
+        if leg is not goal.now:
+            state_levels(goal, leg.levels)
+        elif leg.levels and trade.adds:  # the average price has changed
+            state_levels(goal, Levels(stop_pct=leg.levels.stop_pct, take_profit_pct=leg.levels.take_profit_pct))
+        if held < leg.quantity:
+            trade.size += (leg.size - trade.size) * float((held - before) / (leg.quantity - before))
+        else:
+            trade.size, before, leg.is_firm = leg.size, leg.quantity, True
+        if held <= leg.quantity:
+            break
+    goal.most = max(goal.most, min(held, legs[-1].quantity))
+    goal.reached += [leg for leg in goal.adds if leg.side == trade.side and leg.quantity <= held]
+    goal.adds = [leg for leg in goal.adds if leg.side != trade.side or leg.quantity > held]
+    size_trims(holding)

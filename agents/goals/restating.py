@@ -1,0 +1,112 @@
+"""Carries a goal over to other prices and quantities: to new shares after a split, or to the next futures contract."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.actions import new_level, new_lots, per_new_share, with_levels
+from quorum.agents.common.money import exact, plain, to_tick
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.adoption import size_trims
+from quorum.agents.goals.sizer import kept, whole_lots
+from quorum.agents.state.trading import Goal, Managed, SizedLeg, Trigger
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.targets import Levels, Target
+
+Restate = Callable[[Decimal], Decimal]
+
+
+def split_trigger(trigger: Trigger | None, split: ActionApplied) -> Trigger | None:
+    """Return a stop or a take-profit per new share."""
+    return trigger and Trigger(new_level(trigger.price, split), new_level(trigger.distance, split), trigger.percent)
+
+
+def split_goal(holding: Holding, split: ActionApplied) -> None:
+    """Restate a goal in new shares."""
+    _restate(
+        holding,
+        lambda price: plain(to_tick(per_new_share(price, split), split.tick_size)),
+        lambda quantity: new_lots(quantity, split, opens=True),
+    )
+    if holding.signal.vote:
+        holding.signal.vote = with_levels(holding.signal.vote, split.factor)
+    if holding.trade and holding.trade.managed:
+        holding.trade.managed.atr = per_new_share(holding.trade.managed.atr, split)
+    for leg in holding.goal.adds:
+        leg.stop, leg.take_profit = split_trigger(leg.stop, split), split_trigger(leg.take_profit, split)
+
+
+def begin_roll(holding: Holding) -> None:
+    """Remember the position in a future that is about to be closed for its expiry."""
+    trade = holding.trade
+    if trade and not (trade.rolled or trade.ended_by):
+        trade.rolled = holding.held(trade.side), holding.entry_price()
+
+
+def spread_of(old: Holding, new: Holding) -> float:
+    """Return how much more the next contract costs: at the last common time, or else at the last prices."""
+    if old.market.spread is not None:
+        return old.market.spread
+    return new.market.price - old.market.price if old.market.price and new.market.price else 0.0
+
+
+def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
+    """Hand the goal and the trade of a future that has been closed to the next contract."""
+    if old.goal.request:  # a manual position ends with its contract
+        old.goal = Goal(cause=old.goal.cause, author="operator")
+    goal, (size, quantity) = old.goal, kept(old, old.goal.side)
+    if (quantity := min(quantity, goal.most)) and not (goal.now and goal.now.quantity >= quantity):
+        goal.now = SizedLeg(goal.side, size, quantity=quantity, is_firm=True)
+    new.goal, new.trade, new.ending = goal, old.trade if quantity else None, old.ending
+    new.signal.stated, old.signal.stated, old.goal, old.trade = old.signal.stated, None, Goal(), None
+    tick, spread = new.instrument.at(desk.now).tick_size, exact(float(f"{spread_of(old, new):.10g}"))
+    ratio = old.instrument.multiplier / new.instrument.multiplier
+    _restate(new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio))
+    for leg in goal.adds:
+        leg.is_firm = False
+
+
+def _restate(holding: Holding, price: Restate, quantity: Restate) -> None:
+    def moved(old: float | None) -> float | None:
+        return old and float(price(exact(old)))
+
+    def levels(old: Levels | None) -> Levels | None:
+        return old and replace(old, stop=moved(old.stop), take_profit=moved(old.take_profit))
+
+    def target(old: Target) -> Target:
+        legs = (replace(x, limit=moved(x.limit), trigger=moved(x.trigger), levels=levels(x.levels)) for x in old.legs)
+        return replace(old, legs=tuple(legs))
+
+    goal, trade = holding.goal, holding.trade
+    goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
+    if stated := holding.signal.stated:
+        stated.target = target(stated.target)
+    goal.most, goal.sized_at = quantity(goal.most), 0
+    goal.levels, goal.new_levels = levels(goal.levels), levels(goal.new_levels)
+    for leg in filter(None, (goal.now, *goal.adds, *goal.reached, *goal.trims)):
+        leg.quantity, leg.price, leg.levels = quantity(leg.quantity), price(leg.price), levels(leg.levels)
+        leg.at_most = leg.at_most and quantity(leg.at_most)
+        if leg.schedule:
+            leg.schedule.price = price(leg.schedule.price)
+        leg.is_firm &= bool(leg.quantity)  # less than a lot is left, which risk must say
+        leg.limit, leg.trigger = leg.limit and price(leg.limit), leg.trigger and price(leg.trigger)
+    if trade:
+        trade.stop, trade.stated_stop, trade.widest_stop, trade.take_profit = (
+            level and price(level) for level in (trade.stop, trade.stated_stop, trade.widest_stop, trade.take_profit)
+        )
+        trade.stops = {entry: price(stop) for entry, stop in trade.stops.items()}
+        trade.rolled = trade.rolled and (quantity(trade.rolled[0]), price(trade.rolled[1]))
+        if trade.managed:
+            _restate_managed(trade.managed, lambda signed: trade.side * price(trade.side * signed), quantity)
+    size_trims(holding)
+
+
+def _restate_managed(managed: Managed, price: Restate, quantity: Restate) -> None:
+    managed.first_price, managed.added_at = price(managed.first_price), price(managed.added_at)
+    managed.opening, managed.largest = quantity(managed.opening), quantity(managed.largest)
+    for memory in managed.memories.values():
+        memory.prices = {name: price(each) if each.is_finite() else each for name, each in memory.prices.items()}
+        memory.quantities = {name: quantity(each) for name, each in memory.quantities.items()}

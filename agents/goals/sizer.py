@@ -1,0 +1,213 @@
+"""Turns the sizes of a goal's entries into quantities. docs/risk.md has the formulas.
+
+Only the increase is sized, at the price at which it will trade. What is already held counts as the size that it was
+bought for, so a change of price alone never causes a trade.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Context, Decimal
+from math import sqrt
+
+from msgspec.structs import replace
+
+from quorum.agents.common.levels import MIN_DISTANCE
+from quorum.agents.common.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
+from quorum.agents.common.rejections import Denial
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.levels import protection_of, set_own_levels
+from quorum.agents.goals.votes import backing, conviction
+from quorum.agents.state.memory import Totals
+from quorum.agents.state.trading import SizedLeg, Trigger
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.decisions import Clamp
+from quorum.schemas.zones import DAY_S
+
+VOLATILITY_BARS = 20
+"""Number of closed bars from which volatility counts as measured."""
+UNSTOPPED_ATR = 2.0
+"""Loss that is assumed of an entry without a stop."""
+NEAREST_STOP_ATR = 0.5
+"""A nearer stop is sized as if it were this far away, because the market runs through it."""
+PROBE = Decimal("0.1")
+"""Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
+_FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
+
+
+def whole_lots(holding: Holding, quantity: Decimal) -> Decimal:
+    """Round down a quantity that was computed from a float. A third of three contracts is one, whatever that says."""
+    return floor_to_step(_FLOAT_DIGITS.plus(quantity), holding.instrument.lot_size)
+
+
+def is_too_small(holding: Holding, quantity: Decimal, price: Decimal) -> bool:
+    """Return whether the venue would refuse an order."""
+    instrument = holding.instrument
+    return quantity < instrument.lot_size or quantity * abs(price) * instrument.multiplier < instrument.min_notional
+
+
+def kept(holding: Holding, side: int) -> tuple[float, Decimal]:
+    """Return the size and the quantity of the position on a side, or zeros if it has none or is being stopped out."""
+    trade = holding.trade
+    if trade is None or trade.side != side or trade.ended_by:
+        return 0.0, ZERO
+    return trade.size, trade.rolled[0] if trade.rolled else holding.held(side)
+
+
+def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None:
+    """Size the entries that are not firm yet, at the present prices. Return why that is impossible, if it is."""
+    goal, price, denial = holding.goal, exact(holding.market.price), None
+    below: dict[int, tuple[float, Decimal]] = {}
+    for leg in goal.entries:
+        size, quantity = below.get(leg.side) or kept(holding, leg.side)
+        set_own_levels(desk, holding, leg, price)
+        rest = ZERO  # what rounding takes from this leg goes to the next, so that a ladder reaches its full size
+        if not leg.is_firm:
+            found = _quantity(desk, holding, leg, size, quantity, price, equity)
+            if isinstance(found, Decimal):
+                held = kept(holding, leg.side)[1]
+                leg.quantity = held + whole_lots(holding, found - held) if found > held else found
+                rest = found - leg.quantity
+            else:
+                leg.quantity, denial = max(leg.quantity, whole_lots(holding, quantity)), found
+        is_passed = leg is goal.now and leg.quantity < quantity <= goal.most
+        below[leg.side] = (size, quantity) if is_passed else (leg.size, leg.quantity + rest)
+    goal.sized_at = 0 if denial else desk.priced_seq
+    return denial
+
+
+def _quantity(
+    desk: Desk, holding: Holding, leg: SizedLeg, size: float, quantity: Decimal, price: Decimal, equity: Decimal
+) -> Decimal | Denial:
+    """Return the position at a leg before rounding, given the size and the quantity of the position just below it."""
+    if leg.trigger:
+        price = max(price, leg.trigger) if leg.side > 0 else min(price, leg.trigger)
+    elif leg.limit and leg.side < 0:
+        price = max(price, leg.limit)
+    if (unit := desk.unit(holding, price)) <= ZERO:
+        return Denial("no exchange rate" if price > ZERO else "price below one tick" if price else "stale price")
+    if desk.uses_atr and holding.market.bars < desk.book.features.atr:
+        return _too_few_bars(holding, desk.book.features.atr)
+    if holding.goal.unit == "weight":
+        return max(quantity, whole_lots(holding, exact(leg.size) * equity / unit))
+    part, leg.clamps = leg.extra or max(leg.size - size, 0.0), ()
+    full = desk.limits.order_quantity or _full_position(desk, holding, leg, unit, equity)
+    if not isinstance(full, Decimal):
+        return full
+    if desk.limits.sizing == "risk_per_trade" and size and quantity:  # a stop that has come near would make it huge
+        full = min(full, quantity / exact(size))
+    for name, value, factor in _scalings(desk, holding, leg.side, part):
+        leg.clamps += (_clamp(name, value, full * unit, full * unit * exact(factor)),)
+        full *= exact(factor)
+    return quantity + full if leg.at_most is None else min(quantity + full, leg.at_most)
+
+
+def _scalings(desk: Desk, holding: Holding, side: int, part: float) -> Iterator[tuple[str, float, float]]:
+    """Yield the name, the value and the factor of everything that scales a full position down."""
+    limits = desk.limits
+    if desk.has_voters and limits.order_quantity is None:
+        convinced, vote = conviction(desk, holding, side), backing(desk, holding, side)
+        if limits.scale_by_conviction and convinced < 1.0:
+            yield "conviction", convinced, convinced
+        # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
+        if (vote.confidence if vote else convinced) < limits.confidence_threshold - 1e-9:
+            yield "confidence_threshold", limits.confidence_threshold, 0.5
+    if part < 1.0:
+        yield "fraction", part, part
+
+
+def _full_position(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal) -> Decimal | Denial:
+    """Return the quantity of a full position. No method gets more than `order_pct`, so no estimate makes it huge."""
+    limits, most = desk.limits, equity * desk.exact["order_pct"] / 100
+    if limits.sizing == "fixed_fraction":
+        return most / unit
+    if limits.sizing == "kelly":
+        return _by_kelly(desk, holding, leg, unit, equity, most) / unit
+    if limits.sizing == "volatility":
+        budget_pct, risk = limits.target_volatility_pct, _yearly_volatility(desk, holding)
+    else:
+        stop, _ = protection_of(holding, leg)
+        budget_pct, risk = limits.risk_per_trade_pct, loss_at_stop(desk, holding, leg.side, leg.price, stop)
+    if isinstance(risk, Denial):
+        return risk
+    asked = equity * exact(budget_pct) / 100 / desk.unit(holding, exact(risk))
+    if asked * unit > most:
+        leg.clamps = (_clamp("order_pct", limits.order_pct, asked * unit, most),)
+    return min(asked, most / unit)
+
+
+def _by_kelly(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal, most: Decimal) -> Decimal:
+    """Return the notional of a full position. The venue must still take the least one once it is scaled and rounded."""
+    limits, totals, lot = desk.limits, desk.memory.totals, holding.instrument.lot_size * unit
+    asked = equity * exact(limits.kelly_fraction * kelly(totals, limits.min_kelly_trades))
+    smallest = max(holding.instrument.min_notional * desk.rate(holding), lot / 2) + lot
+    for _, _, factor in _scalings(desk, holding, leg.side, leg.extra or leg.size):
+        smallest /= exact(factor or 1.0)
+    if asked < (probe := max(most * PROBE, smallest)) < most:
+        leg.clamps = (
+            replace(_clamp("kelly_fraction", limits.kelly_fraction, most, probe), reason=_doubt(totals, limits)),
+        )
+    elif asked > most:
+        leg.clamps = (_clamp("order_pct", limits.order_pct, asked, most),)
+    return min(max(asked, probe), most)
+
+
+def kelly(totals: Totals, min_trades: int) -> float:
+    """Return the notional per unit of equity that maximizes growth, or 0 if the trades show no edge.
+
+    This is p / loss - (1 - p) / win (Thorp 2006, The Kelly Criterion in Blackjack, Sports Betting and the Stock
+    Market). The win rate p is lowered by its standard error, because betting too much costs more than too little.
+    """
+    count = totals.wins + totals.losses
+    if count < min_trades or not totals.won_pct or not totals.lost_pct:
+        return 0.0
+    rate = totals.wins / count
+    rate -= sqrt(rate * (1.0 - rate) / count)
+    win, loss = totals.won_pct / totals.wins / 100.0, totals.lost_pct / totals.losses / 100.0
+    return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
+
+
+def _doubt(totals: Totals, limits: RiskSettings) -> str:
+    """Return why Kelly trades only its least size."""
+    count = totals.wins + totals.losses
+    if count < limits.min_kelly_trades:
+        return f"only {count} of {limits.min_kelly_trades} trades have closed"
+    return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
+
+
+def _yearly_volatility(desk: Desk, holding: Holding) -> float | Denial:
+    """Return the annualized standard deviation of the price."""
+    per_bar, calendar = sqrt(holding.market.variance) * holding.market.price, holding.calendar
+    days = desk.book.periods_per_year if desk.bar_s <= DAY_S else 365
+    day_s = calendar.usual_day // NS_PER_S if calendar and desk.bar_s < DAY_S else DAY_S
+    return _unmeasured(holding, VOLATILITY_BARS, per_bar) or per_bar * sqrt(days * day_s / desk.bar_s)
+
+
+def loss_at_stop(desk: Desk, holding: Holding, side: int, entry: Decimal, stop: Trigger | None) -> float | Denial:
+    """Return how much of the price is lost from an entry to its stop, with the fees and slippage of both fills."""
+    atr = holding.market.atr
+    if stop is None:
+        distance = UNSTOPPED_ATR * atr
+    else:
+        distance = float(side * (entry - stop.price) if stop.price else stop.distance or ZERO)
+    costs = float(desk.fee(holding, 1) + desk.fee(holding, -1)) + 2 * desk.book.venue.slippage_bps / 10_000
+    loss = max(distance, NEAREST_STOP_ATR * atr) + costs * holding.market.price
+    return _unmeasured(holding, desk.book.features.atr, atr) or loss
+
+
+def _unmeasured(holding: Holding, bars_needed: int, move: float) -> Denial | None:
+    """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
+    if holding.market.bars < bars_needed:
+        return _too_few_bars(holding, bars_needed)
+    least = max(LEAST_MOVE_TICKS * float(holding.instrument.tick_size or 0), MIN_DISTANCE * holding.market.price)
+    return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
+
+
+def _too_few_bars(holding: Holding, needed: int) -> Denial:
+    return Denial("volatility is not measured yet", "closed bars", str(needed), str(holding.market.bars))
+
+
+def _clamp(name: str, value: float, before: Decimal, after: Decimal) -> Clamp:
+    return Clamp(limit=name, value=plain(exact(round(value, 6))), before=to_cent(before), after=to_cent(after))

@@ -1,0 +1,101 @@
+"""What the last vote on an instrument allows. docs/voting.md describes the modes.
+
+    advisory    the strategy trades, and a vote for the other side holds its entries back
+    consensus   an entry needs a vote for its side, and a vote for the other side closes the position
+    override    the same, but a very confident vote takes the strategy's place; see `authors`
+
+A goal that the vote holds back stays remembered. No vote applies to a manual trade, or closes a portfolio's position.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from quorum.agents.common.bars import grace_ns
+from quorum.agents.common.money import ZERO, exact
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.voting import OpenQuestion
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.parts import SIDES
+from quorum.schemas.events.verdicts import QuestionAsked
+
+
+def vote_on(desk: Desk, holding: Holding) -> ConsensusReached | None:
+    """Return the last consensus, unless it has expired."""
+    signal = holding.lead.signal
+    return signal.vote if desk.now < signal.vote_ends_at else None
+
+
+def backing(desk: Desk, holding: Holding, side: int) -> ConsensusReached | None:
+    """Return the vote for a side, if it has a say in the size and the levels of an entry."""
+    vote, goal = vote_on(desk, holding), holding.goal
+    return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.request else None
+
+
+def conviction(desk: Desk, holding: Holding, side: int) -> float:
+    """Return 1 if no models are asked, 0.5 without their vote, else its confidence times its size hint."""
+    if not desk.book.analysts.models or holding.goal.request or holding.goal.unit == "weight":
+        return 1.0
+    vote = backing(desk, holding, side)
+    return vote.confidence * (1.0 if vote.size_hint is None else vote.size_hint) if vote else 0.5
+
+
+def _decides(desk: Desk) -> bool:
+    return desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
+
+
+def vetoes(desk: Desk, holding: Holding, side: int) -> bool:
+    """Return whether the vote ends the entries on a side, even those that are working."""
+    if not (vote := vote_on(desk, holding)) or holding.goal.request:
+        return False
+    return SIDES[vote.action] == -side or (vote.action == "HOLD" and desk.book.strategy.hold_exits and _decides(desk))
+
+
+def closes(desk: Desk, holding: Holding, side: int) -> bool:
+    """Return whether the vote closes a position on a side."""
+    return _decides(desk) and holding.goal.unit == "fraction" and vetoes(desk, holding, side)
+
+
+def allows_entry(desk: Desk, holding: Holding, side: int) -> bool:
+    """Return whether the vote lets the book have more of a side. A position that is being rolled counts as held."""
+    if not _decides(desk) or holding.goal.request or (holding.trade and holding.trade.rolled):
+        return not vetoes(desk, holding, side)
+    vote = vote_on(desk, holding)
+    return vote is not None and SIDES[vote.action] == side != holding.lead.signal.spent_side
+
+
+def awaited_until(desk: Desk, holding: Holding) -> int:
+    """Return until when an entry at the market waits for the vote on its bar; 0 if it does not.
+
+    A veto would come too late to cancel it. It waits no longer than its price stays fresh.
+    """
+    if not desk.book.waits_for_votes or holding.goal.request or (holding.trade and holding.trade.rolled):
+        return 0
+    state, lead, settings, now = desk.voting, holding.lead, desk.book.analysts, desk.now
+    searched = (each.draft for each in state.documents.open.values())
+    questions = chain[OpenQuestion | QuestionAsked](
+        state.consensus.open.values(), state.screen.asked.values(), searched
+    )
+    if lead.name not in state.questions.awaited and all(each.instrument != lead.name for each in questions):
+        return 0
+    asked_at = now - min(now % (settings.every_min * NS_PER_MIN), now % (desk.bar_s * NS_PER_S))
+    stale_at = now + (desk.limits.max_price_age_s - 1) * NS_PER_S - lead.clock.age(lead.market.priced_at, now)
+    until = min(asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S, stale_at)
+    return until if now < until else 0
+
+
+def expected_weights(desk: Desk) -> dict[str, float]:
+    """Return the weights that the book will have at the last prices, once its rebalance is done.
+
+    An increase that a halt or a refusal holds up does not count, or each vote for no change would renew it.
+    """
+    equity, weights = abs(float(desk.equity())) or 1.0, {}
+    for name, holding in sorted(desk.holdings.items()):
+        goal, leg, held = holding.goal, holding.goal.now, holding.held(holding.goal.side)
+        is_held_up = desk.constrained(holding, "stop", "close") or (holding.wait and not holding.wait.for_exits_since)
+        if leg and not (leg.is_firm or is_held_up):
+            weights[name] = goal.side * leg.size
+        elif quantity := max(min(held, goal.most), leg.quantity if leg and not is_held_up else ZERO):
+            weights[name] = goal.side * abs(float(quantity * desk.unit(holding, exact(holding.market.price)))) / equity
+    return weights

@@ -1,0 +1,86 @@
+"""Builds bars from ticks and from shorter bars. Times are in s.
+
+A bar closes at the event that proves it complete, never earlier. With a calendar, a bar that is shorter than a day
+counts from its session's open and ends at the close or the break, as on the market's own charts.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+
+from quorum.agents.common import periods
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.state.trading import Candle, Market
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.zones import DAY_S
+
+FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 1, 2, 3, 4
+"""What an instrument's bars can be built from, worst first. The best source counts until it falls silent."""
+
+
+@lru_cache(256)
+def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) -> tuple[int, int]:
+    """Return the start and the end of the bar that a part belongs to, or zeros if it belongs to none.
+
+    The part begins at `at` and lasts `part_s`. A bar of a day or more starts at its first date, and has only what lies
+    in a session. Shorter bars between two sessions follow the clock.
+    """
+    if calendar is None or length_s >= DAY_S:
+        start, end = periods.period_of.plain(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
+        return int(start), int(end)
+    session = int(calendar.closes.searchsorted(at * NS_PER_S, "right"))
+    opens, closes = calendar.opens.item(session) // NS_PER_S, calendar.closes.item(session) // NS_PER_S
+    if at + part_s <= opens:
+        start = at - at % length_s
+        return max(start, calendar.closes.item(session - 1) // NS_PER_S), min(start + length_s, opens)
+    opens -= (opens - at) % part_s  # parts that straddle the open cannot be divided
+    start = at - (at - opens) % length_s
+    return start, min(start + length_s, closes)
+
+
+@lru_cache(256)
+def date_of(calendar: Calendar, at: int, length_s: int) -> int:
+    """Return the date of a bar of a day or more, which a feed may have timed by its local midnight or its close."""
+    return int(periods.date_of.plain(periods.periods_of((calendar,), length_s).sessions, at, length_s))
+
+
+def extend(
+    forming: Candle | None, part: Candle, calendar: Calendar | None, length_s: int, closed: list[Candle]
+) -> Candle | None:
+    """Add a part to the forming bar. Append the bars that this completes to `closed`, and return the one now forming.
+
+    A tick is a part that ends when it starts, so only the next bar's first tick completes its bar.
+    """
+    start, end = period_of(calendar, part.start, part.end - part.start or 1, length_s)
+    if not end:
+        return forming
+    if forming and start > forming.start:
+        closed.append(forming)
+        forming = None
+    if forming:
+        forming.high, forming.low = max(forming.high, part.high), min(forming.low, part.low)
+        forming.close, forming.volume = part.close, forming.volume + part.volume
+    else:
+        forming = Candle(start, end, part.open, part.high, part.low, part.close, part.volume)
+    if part.end < forming.end:
+        return forming
+    closed.append(forming)
+    return None
+
+
+def add_part(market: Market, part: Candle, source: int, calendar: Calendar | None, bar_s: int) -> list[Candle]:
+    """Return the bars of the book's length that a tick or a bar of another length closes."""
+    if source == FROM_SHORTER_BARS:
+        if bar_s % (part.end - part.start) or part.start < market.parts_until:
+            return []
+        market.parts_until = part.end
+    if source < market.source:
+        heard_at = market.forming.end if market.forming else market.closed_until
+        if source == FROM_QUOTES or part.start < heard_at + 2 * bar_s + LATE_BAR_S:
+            return []
+    if source != market.source:
+        market.source, market.forming = source, None
+    closed: list[Candle] = []
+    market.forming = extend(market.forming, part, calendar, bar_s, closed)
+    return [bar for bar in closed if bar.end > market.closed_until]

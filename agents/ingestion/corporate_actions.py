@@ -1,0 +1,83 @@
+"""Works out what a split, a dividend or a delisting means for the book, and restates the prices."""
+
+from __future__ import annotations
+
+from quorum.agents.common.money import COST_STEP, ZERO, exact, floor_to_step, plain
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.indicators import scale
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.events.actions import DELISTINGS, ActionApplied, ActionTaken
+
+NOT_APPLIED = "was not applied"
+
+
+def is_delisted(holding: Holding) -> bool:
+    """Return whether an instrument has been delisted."""
+    return any(kind in holding.market.actions for kind in DELISTINGS)
+
+
+def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied | None:
+    """Return the effects of an action. There are none if it is repeated or cannot be applied; an alert says why not."""
+    market, name = holding.market, holding.name
+    is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
+    if not is_new or event.occurred_at < desk.began_at or holding.instrument.kind != "spot" or is_delisted(holding):
+        return None
+    market.actions[event.action] = event.occurred_at
+    if event.action == "rename":
+        desk.alert("warning", f"{name} now trades as {event.symbol}; a live book needs the new id in its file", name)
+        return None
+    if problem := _problem(holding, event):
+        text = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {problem}"
+        desk.alert("critical", text, name)
+        return None
+    action = _effects(desk, holding, event)
+    if action.action != "delisting":
+        market.price = float(action.price)
+        market.quote = None
+        scale(market, action.factor)
+        if (bar := market.forming) and action.action == "split":
+            bar.open, bar.high, bar.low, bar.close = (
+                x * action.factor for x in (bar.open, bar.high, bar.low, bar.close)
+            )
+            bar.volume /= action.factor
+    return action
+
+
+def _problem(holding: Holding, event: ActionTaken) -> str:
+    price, is_late = holding.market.price, holding.market.priced_at > event.occurred_at
+    if event.action in ("split", "dividend") and is_late and holding.filled_at > event.occurred_at:
+        return "the book has traded since it took effect"
+    if price < 0.0 or (event.action == "dividend" and not is_late and 0.0 < price <= event.per_share):
+        return f"the last price is only {price:g}"
+    return ""
+
+
+def _effects(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied:
+    instrument, held, last = holding.instrument.at(desk.now), holding.position.quantity, exact(holding.market.price)
+    value, (new, old) = exact(event.per_share), event.ratio.as_integer_ratio()
+    is_in_price = holding.market.priced_at > event.occurred_at
+    if event.action == "dividend":
+        price, quantity, cash = last if is_in_price or not last else last - value, held, held * value
+    elif event.action == "split":
+        price, shares = last if is_in_price else last * old / new, held * new / old
+        quantity = floor_to_step(shares, instrument.lot_size)
+        cash = (shares - quantity) * price
+    else:
+        price, quantity = ZERO if event.action == "bankruptcy" else value or last, ZERO
+        cash = held * price
+    return desk.emit(
+        ActionApplied,
+        holding.name,
+        event.id,
+        instrument=holding.name,
+        action="delisting" if event.action == "bankruptcy" else event.action,
+        held=plain(held),
+        quantity=plain(quantity),
+        cash=plain((cash * instrument.multiplier).quantize(COST_STEP)),
+        price=plain(exact(float(price))),
+        factor=float(price / last) if last else old / new,
+        lot_size=plain(instrument.lot_size),
+        tick_size=instrument.tick_size and plain(instrument.tick_size),
+        new_shares=new,
+        old_shares=old,
+    )

@@ -1,0 +1,96 @@
+"""The book's own indicators, for its stops, sizes and questions. A rule's `ema`, `rsi` and `atr` have the same values.
+
+EMA, RSI and ATR have TA-Lib's values, and are plain means until their period is full (Wilder 1978, New Concepts in
+Technical Trading Systems). The variance of returns has exponential weights (RiskMetrics 1996, section 5.2).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from decimal import Decimal
+
+from quorum.agents.common.money import ZERO, exact
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Candle, Market
+from quorum.schemas.book.book import Book, FeatureSettings
+from quorum.schemas.fields import Regime
+
+ANCHOR_BARS = 30
+"""Window, in bars, of the price move that texts are checked against."""
+REGIME_BARS = 1000
+"""Number of bars over which the usual variance is averaged."""
+TURBULENT_RATIO = 1.5
+"""Volatility, as a multiple of the usual one, above which a market is turbulent."""
+_IN_MONEY = "close", "close_before", "anchor", "anchor_before", "atr", "ema_fast", "ema_slow", "gain", "loss", "peak"
+
+
+def count_bar(desk: Desk, market: Market, bar: Candle) -> None:
+    """Update the indicators with a bar that has closed."""
+    count = market.bars
+    market.bars, market.close_before, market.close = count + 1, market.close, bar.close
+    if not count % ANCHOR_BARS:
+        market.anchor_before, market.anchor = market.anchor if count else bar.close, bar.close
+    if desk.measures_bars:
+        _measure(market, bar, count, desk.book.features)
+
+
+def _measure(market: Market, bar: Candle, count: int, periods: FeatureSettings) -> None:
+    """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
+    close, before, move = bar.close, market.close_before, market.move
+    if not count:
+        market.ema_fast = market.ema_slow = market.peak = close
+        market.atr = bar.high - bar.low
+        return
+    fast, slow, change = periods.ema_fast, periods.ema_slow, close - before
+    market.ema_fast += (close - market.ema_fast) * (1.0 / (count + 1) if count < fast else 2.0 / (fast + 1.0))
+    market.ema_slow += (close - market.ema_slow) * (1.0 / (count + 1) if count < slow else 2.0 / (slow + 1.0))
+    weight = 1.0 / min(count, periods.rsi)
+    market.gain += (max(0.0, change) - market.gain) * weight
+    market.loss += (max(0.0, -change) - market.loss) * weight
+    atr, decay = (market.atr, periods.volatility_decay) if count > 1 else (0.0, 0.0)
+    market.atr = atr + (max(bar.high, before) - min(bar.low, before) - atr) * (1.0 / min(count, periods.atr))
+    market.variance = decay * market.variance + (1.0 - decay) * move * move
+    market.usual_variance += (move * move - market.usual_variance) / min(REGIME_BARS, count)
+    market.peak = max(market.peak, close)
+
+
+def learn(desk: Desk, market: Market, bars: Iterable[Candle]) -> None:
+    """Build the indicators anew from past bars. The last price does not change, so no order can rest on them."""
+    scale(market, 0.0)
+    market.bars, market.variance, market.usual_variance = 0, 0.0, 0.0
+    for bar in bars:
+        count_bar(desk, market, bar)
+
+
+def scale(market: Market, factor: float) -> None:
+    """Multiply the indicators that are prices or distances by a factor."""
+    for name in _IN_MONEY:
+        setattr(market, name, getattr(market, name) * factor)
+
+
+def bars_needed(book: Book) -> int:
+    """Return how many bars must close until the indicators that a book relies on have their full periods."""
+    return max(book.features.atr, book.features.ema_slow if book.strategy.rule == "ema_cross" else 0)
+
+
+def measured_atr(desk: Desk, holding: Holding) -> Decimal:
+    """Return the ATR, or 0 if it rests on too few bars or the price stands still."""
+    market, tick = holding.lead.market, float(holding.instrument.tick_size or 0)
+    return (
+        exact(market.atr) if market.bars >= desk.book.features.atr and market.atr >= LEAST_MOVE_TICKS * tick else ZERO
+    )
+
+
+def regime_of(market: Market) -> Regime:
+    """Return whether a market is calm, trending or turbulent, compared with itself. The first 30 bars are calm.
+
+    A market that is not turbulent is trending if it has moved further in the last 30 to 59 bars than one standard
+    deviation of a random walk with its volatility. That describes the past, and is no forecast.
+    """
+    if market.bars <= ANCHOR_BARS or not market.anchor_before:
+        return "calm"
+    if market.variance > TURBULENT_RATIO * TURBULENT_RATIO * market.usual_variance > 0.0:
+        return "turbulent"
+    move, bars = market.close / market.anchor_before - 1.0, ANCHOR_BARS + (market.bars - 1) % ANCHOR_BARS
+    return "trending" if move * move > bars * market.variance else "calm"

@@ -1,1 +1,0 @@
-"""Prices, indicators and vetted texts."""

@@ -1,0 +1,99 @@
+"""Compares the present with the book's closed trades, to show them to the voters and to judge an entry by them."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from quorum.agents.common.calendar import weekday_of
+from quorum.agents.common.rejections import Denial
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.votes import vote_on
+from quorum.agents.ingestion.indicators import regime_of
+from quorum.agents.ingestion.text_window import text_parts, tone
+from quorum.agents.memory.conditions import conditions_of
+from quorum.agents.memory.history import History
+from quorum.agents.memory.search import matches
+from quorum.agents.memory.similar import similar, win_rate
+from quorum.agents.memory.situation import patterns_of, vector_of
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.lessons import RagSettings, name_of
+from quorum.schemas.events.decisions import Checked
+from quorum.schemas.events.parts import SIDES
+from quorum.schemas.events.trades import Neighbour, Situation
+from quorum.schemas.events.verdicts import PricePart
+
+
+def history_of(desk: Desk) -> History:
+    """Return the closed trades."""
+    return desk.derived(_history)
+
+
+def _history(desk: Desk) -> History:
+    return History(desk.memory.closed, (desk.book.rag or RagSettings()).max_trades)
+
+
+def situation_now(desk: Desk, holding: Holding, side: int) -> Situation:
+    """Return the situation of an entry."""
+    name, market, now = holding.lead.name, holding.lead.market, desk.now
+    vote, regime, texts = vote_on(desk, holding), regime_of(market), [part.text for part in text_parts(desk, name)]
+    return Situation(
+        regime=regime,
+        hour=now % NS_PER_DAY * 24 // NS_PER_DAY,
+        weekday=weekday_of(now // NS_PER_DAY),
+        models=tuple(sorted(each.model for each in vote.votes if SIDES[each.action] == side)) if vote else (),
+        patterns=patterns_of(side, market),
+        vector=vector_of(side, market, regime, tone(desk, name), texts),
+    )
+
+
+def similar_trades(desk: Desk, holding: Holding, side: int) -> tuple[Neighbour, ...]:
+    """Return the closed trades that are most similar to an entry, nearest first."""
+    vector = situation_now(desk, holding, side).vector
+    return similar(history_of(desk), vector, desk.now, desk.book.rag or RagSettings())
+
+
+def with_similar_trades(desk: Desk, holding: Holding, price: PricePart) -> PricePart:
+    """Return a question's market data with the closed trades that are most similar to a long and to a short entry."""
+    longs, shorts = (similar_trades(desk, holding, side) for side in (1, -1))
+    return replace(price, similar_longs=longs, similar_shorts=shorts)
+
+
+def is_unfamiliar(desk: Desk, holding: Holding) -> bool:
+    """Return whether the book has nothing to close in an instrument, and too few similar trades to enter it."""
+    rag = desk.book.rag or RagSettings()
+    if _is_gathering(desk, rag) or any(each.reach(1) or each.reach(-1) for each in holding.listings):
+        return False
+    return all(len(similar_trades(desk, holding, side)) < rag.min_similar_trades for side in (1, -1))
+
+
+def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
+    """Return whether the book still collects its first trades. It does so again once they have aged."""
+    known = history_of(desk).count_since(desk.now - int(rag.max_age_days * NS_PER_DAY))
+    return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
+
+
+def judge(desk: Desk, holding: Holding, side: int, passed: list[Checked]) -> Denial | None:
+    """Return a denial if the closed trades speak against a new position. Append what was measured to `passed`."""
+    if rag := desk.book.rag:
+        neighbours = similar_trades(desk, holding, side)
+        rate = win_rate(neighbours, rag)
+        if not _is_gathering(desk, rag):
+            limit, least, count = "rag.min_similar_trades", str(rag.min_similar_trades), str(len(neighbours))
+            if rate is None:
+                return Denial("too few similar trades", limit, least, count)
+            passed.append(Checked(limit=limit, limit_value=least, value=count))
+        if rate is not None:
+            limit, least = "rag.min_weighted_win_rate", str(rag.min_weighted_win_rate)
+            if rate < rag.min_weighted_win_rate:
+                return Denial("similar trades lost", limit, least, str(rate))
+            passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))
+    return _losing_pattern(desk, holding, side) if desk.book.lessons.is_on else None
+
+
+def _losing_pattern(desk: Desk, holding: Holding, side: int) -> Denial | None:
+    present = conditions_of("long" if side > 0 else "short", situation_now(desk, holding, side))
+    lessons = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
+    for key, lesson in desk.memory.lessons.lessons.items():
+        if lesson.status == "in force":
+            lessons.append((f"lesson {key}", lesson.proposal.conditions))
+    return next((Denial("losing pattern", name, value=name_of(x)) for name, x in lessons if matches(x, present)), None)

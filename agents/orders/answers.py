@@ -1,0 +1,142 @@
+"""Notes what the venue reports of the orders. Nothing is placed or canceled here."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.actions import new_level, new_lots
+from quorum.agents.common.money import FINEST_TICK, ZERO, distance_of, plain
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.restating import split_trigger
+from quorum.agents.state.trading import Backoff, Lot, Order, Refused, Trigger
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import OrderFilled
+
+MAX_ENDED = 32
+"""Number of an instrument's ended orders that are remembered. A fill of an older one halts the book."""
+LONGEST_BACKOFF_S, LONGEST_EXIT_BACKOFF_S = 3_600, 60
+
+
+def find(holding: Holding, id: str) -> Order | None:
+    """Return an order that is working or has just ended."""
+    orders = holding.orders
+    return orders.working.get(id) or orders.protective.get(id) or (orders.ended[id][0] if id in orders.ended else None)
+
+
+def record_acceptance(desk: Desk, holding: Holding, id: str) -> None:
+    """Note that the venue has taken a stop or a take-profit. The one that it replaces can then be canceled."""
+    if order := holding.orders.protective.get(id):
+        order.is_accepted = True
+        if (lot := holding.orders.lots.get(order.protects)) and lot.held:
+            desk.touch(holding)
+
+
+def record_end(desk: Desk, holding: Holding, id: str) -> Order | None:
+    """Note that an order was rejected, canceled or has expired, and return it unless it had ended before.
+
+    An end that the book has not asked for is a refusal. The first is retried at once, and each further one doubles
+    the wait.
+    """
+    orders = holding.orders
+    order = orders.working.pop(id, None) or orders.protective.pop(id, None)
+    if order is None:
+        return None
+    lot = orders.lots.get(id)
+    orders.ended[id] = order, lot and replace(lot, held=ZERO)
+    if len(orders.ended) > MAX_ENDED:
+        del orders.ended[next(iter(orders.ended))]
+    is_asked_for = order.is_canceling or order.placed_at < order.expires_at <= desk.now
+    is_priced_again = order.is_post_only and not order.terms.limit  # in the next interval of its schedule
+    if not (is_asked_for or is_priced_again) and is_needed(holding, order):
+        kind: Refused = "move" if holding.orders.has_sibling(order) else order.terms.role
+        last, now = orders.backoffs.get(kind), desk.now
+        if last is None or order.placed_at > last.until + LONGEST_BACKOFF_S * NS_PER_S:
+            orders.backoffs[kind] = Backoff(1, desk.seq, now)
+        elif order.seq > last.seq:  # orders that were working together count as one refusal
+            wait_s = min(1 << last.count, LONGEST_EXIT_BACKOFF_S if kind == "exit" else LONGEST_BACKOFF_S)
+            orders.backoffs[kind] = Backoff(last.count + 1, desk.seq, now + wait_s * NS_PER_S)
+    if not (order.protects and order.is_canceling):
+        desk.touch(holding)
+    return order
+
+
+def is_needed(holding: Holding, order: Order) -> bool:
+    """Return whether an order had something to do. A venue ends one that has nothing left to close."""
+    if order.protects:
+        lot = holding.orders.lots.get(order.protects)
+        return bool(lot and lot.held) or order.protects in holding.orders.working
+    return order.terms.role == "entry" or bool(holding.held(-order.terms.side))
+
+
+def record_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None) -> None:
+    """Count a fill that has been booked towards its order, and share the position among the lots."""
+    orders = holding.orders
+    if order:
+        if order.terms.role == "entry":
+            if order.id not in orders.lots and (ended := orders.ended[order.id][1]):
+                orders.lots[order.id] = replace(ended)
+            lot = orders.lots[order.id]
+            if opened := min(fill.quantity, holding.held(lot.side)):
+                lot.held += opened
+                orders.lots[order.id] = orders.lots.pop(order.id) if lot.held == opened else lot  # by first fill
+                _fix_levels(desk, holding, lot, fill)
+        order.open, order.has_filled = max(order.open - fill.quantity, ZERO), True
+        orders.backoffs.pop(order.terms.role, None)
+        if not order.open:
+            (orders.protective if order.protects else orders.working).pop(order.id, None)
+    empty_lots(holding, order.protects if order else "")
+
+
+def _fix_levels(desk: Desk, holding: Holding, lot: Lot, fill: OrderFilled) -> None:
+    """Turn the levels that count from an entry's first fill into prices, as the venue does."""
+
+    def fixed(level: Trigger | None, way: int) -> Trigger | None:
+        if level is None or level.distance is None:
+            return level
+        tick = holding.instrument.at(desk.now).tick_size
+        distance = distance_of(fill.price, level.percent, tick) if level.percent else level.distance
+        return Trigger(plain(max(fill.price + way * distance, tick or FINEST_TICK)))
+
+    lot.stop, lot.take_profit = fixed(lot.stop, -lot.side), fixed(lot.take_profit, lot.side)
+    for order in holding.orders.protective.values():
+        if order.protects == fill.order and order.level and order.level.distance:
+            order.level = lot.stop if order.terms.role == "stop" else lot.take_profit
+
+
+def empty_lots(holding: Holding, first: str = "") -> None:
+    """Take what the position has lost from the lot `first`, and then from the oldest."""
+    lots, position = holding.orders.lots, holding.position.quantity
+    surplus: Decimal = -abs(position)
+    for lot in lots.values():
+        if lot.side * position <= ZERO:
+            lot.held = ZERO
+        surplus += lot.held
+    if surplus > ZERO:
+        for entry in sorted(lots, key=lambda each: each != first):
+            taken = min(surplus, lots[entry].held)
+            surplus, lots[entry].held = surplus - taken, lots[entry].held - taken
+
+
+def split_orders(holding: Holding, split: ActionApplied) -> None:
+    """Restate orders and lots in new shares, as the executor does. A later fill in old shares halts the book."""
+    orders = holding.orders
+    orders.ended.clear()
+    for order in (*orders.working.values(), *orders.protective.values()):
+        terms, order.market_price = order.terms, order.market_price * split.factor
+        order.open, order.level = (
+            new_lots(order.open, split, opens=terms.role == "entry"),
+            split_trigger(order.level, split),
+        )
+        order.terms = replace(
+            terms,
+            limit=new_level(terms.limit, split),
+            trigger=new_level(terms.trigger, split),
+            stop=split_trigger(terms.stop, split),
+            take_profit=split_trigger(terms.take_profit, split),
+        )
+    for lot in orders.lots.values():
+        lot.ordered, lot.held = new_lots(lot.ordered, split), new_lots(lot.held, split)
+        lot.stop, lot.take_profit = split_trigger(lot.stop, split), split_trigger(lot.take_profit, split)

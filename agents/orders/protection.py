@@ -1,0 +1,63 @@
+"""Compares the stops and take-profits that each lot should have with those that are working.
+
+Here the new order comes first, and the old one is canceled once the venue has accepted it. So a position is never
+without its stop.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.levels import tightest
+from quorum.agents.orders.reconciliation import is_backing_off
+from quorum.agents.orders.requests import cancel, place_protection
+from quorum.agents.state.trading import Order, Trigger
+from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole
+
+
+def reconcile_protection(desk: Desk, holding: Holding) -> None:
+    """Protect each lot that holds something or still may, and cancel what protects no such lot."""
+    orders, trade = holding.orders, holding.trade
+    resting: dict[tuple[str, OrderRole], list[Order]] = {}
+    for order in orders.protective.values():
+        if not order.is_canceling:
+            resting.setdefault((order.protects, order.terms.role), []).append(order)
+    for entry, lot in list(orders.lots.items()):
+        if not lot.held and entry not in orders.working:
+            del orders.lots[entry]
+            continue
+        if lot.held and trade:
+            stop, profit = tightest(lot.side, trade.stop, trade.stops.get(entry)), trade.take_profit
+            lot.stop, lot.take_profit = Trigger(stop) if stop else None, Trigger(profit) if profit else None
+        if lot.stop or lot.take_profit or resting:
+            _keep_at(desk, holding, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
+            _keep_at(desk, holding, entry, "target", lot.take_profit, resting.pop((entry, "target"), []))
+    for idle in resting.values():
+        for order in idle:
+            cancel(desk, holding, order, "position closed")
+    if not (orders.lots or holding.position.quantity):
+        desk.active.pop(holding.name, None)
+        orders.backoffs.pop("move", None)
+
+
+def _keep_at(
+    desk: Desk, holding: Holding, entry: str, role: OrderRole, level: Trigger | None, resting: list[Order]
+) -> None:
+    """Bring a lot's stop or take-profit to a level, one move at a time. `resting` are its orders, oldest first."""
+    newest = resting.pop() if resting else None
+    if newest and not newest.is_accepted:
+        return
+    for order in resting:
+        if not order.has_filled:
+            cancel(desk, holding, order, f"the {role} has moved")
+    if level == (newest and newest.level):
+        return
+    trade, lot = holding.trade, holding.orders.lots[entry]
+    if newest and (newest.has_filled or (trade and trade.ended_by)):
+        return
+    if newest and level is None:
+        cancel(desk, holding, newest, REMOVED)
+    elif level and not is_backing_off(desk, holding, "move" if newest else role):
+        kind: ExitKind = "rule_stop" if role == "stop" else "rule_target"
+        if role == "stop" and trade and level.price == trade.widest_stop:
+            kind = trade.widest_kind
+        place_protection(desk, holding, entry, role, level, kind if lot.held else None, newest.id if newest else "")

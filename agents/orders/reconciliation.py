@@ -1,0 +1,170 @@
+"""Compares the entries and exits that a goal calls for with those that are working.
+
+The result depends on the state alone, not on which event came last. No order knows which target, leg, rebalance or
+roll it serves: orders are matched by their terms. What is no longer wanted is canceled first, and its successor waits
+until it has ended, so the two never both fill.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.common.money import ZERO
+from quorum.agents.common.rejections import VETOED
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import votes
+from quorum.agents.goals.levels import protection_of
+from quorum.agents.goals.progress import drop_leg
+from quorum.agents.orders.requests import cancel
+from quorum.agents.state.trading import Missing, Order, Refused, Terms
+
+NOT_WANTED = "the strategy no longer wants it"
+
+
+def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
+    """Return whether orders of a kind wait after a refusal. If so, ask for a clock tick when that ends."""
+    backoff = holding.orders.backoffs.get(kind)
+    if backoff is None or backoff.until <= desk.now:
+        return False
+    desk.wake(backoff.until, holding)
+    return True
+
+
+# Exits
+
+
+def wanted_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
+    """Return the exits that should be working: at the market for what the goal does not keep, and then its trims."""
+    goal, trade, position = holding.goal, holding.trade, holding.position.quantity
+    if not position:
+        return {}
+    side, held = 1 if position > ZERO else -1, abs(position)
+    stays = goal.side == side and not (trade and trade.ended_by) and not desk.constrained(holding, "close")
+    left = min(held, goal.most) if stays else ZERO
+    surplus = held - left
+    if (
+        trade and trade.ended_by not in (None, "target") and goal.side != -side
+    ):  # a reversal counts only on its own exit
+        surplus -= _being_stopped(holding)
+    wanted = {Terms("exit", -side): surplus} if surplus > ZERO else {}
+    for leg in goal.trims:
+        if left > leg.quantity:
+            terms = Terms("exit", -side, leg.limit)
+            wanted[terms], left = wanted.get(terms, ZERO) + left - leg.quantity, leg.quantity
+    return wanted
+
+
+def _being_stopped(holding: Holding) -> Decimal:
+    """Return what is held by the lots whose stop has begun to fill. Such a stop goes on as a market order."""
+    lots, orders = holding.orders.lots, holding.orders.protective.values()
+    stopped = [x.protects for x in orders if x.has_filled and not x.is_canceling and x.terms.role == "stop"]
+    return sum((lot.held for entry, lot in lots.items() if entry in stopped), ZERO)
+
+
+def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
+    """Cancel the exits that are not wanted, and return those to place now.
+
+    Only an exit from the whole position waits for no cancel. It cannot close too much, because exits only reduce.
+    """
+    missing, position = wanted_exits(desk, holding), holding.position.quantity
+    if not (missing or holding.orders.working):
+        return missing
+    at_market = Terms("exit", -1 if position > ZERO else 1)
+    closes_all, is_canceling = missing.get(at_market) == abs(position), False
+    for order in holding.orders.working.values():
+        if order.terms.role != "exit":
+            continue
+        fits = order.open <= missing.get(order.terms, ZERO) or (closes_all and order.terms == at_market)
+        if fits and not order.is_canceling and order.terms in missing:
+            missing[order.terms] -= order.open
+        else:
+            cancel(desk, holding, order, NOT_WANTED if position else "position closed")
+            is_canceling = True
+    if (is_canceling and not closes_all) or (holding.orders.backoffs and is_backing_off(desk, holding, "exit")):
+        return {}
+    lot = holding.instrument.lot_size
+    return {
+        terms: quantity for terms, quantity in missing.items() if quantity >= lot or (closes_all and quantity > ZERO)
+    }
+
+
+# Entries
+
+
+def missing_entries(holding: Holding) -> tuple[list[Missing], list[Order]]:
+    """Return the entries that the goal calls for and that are not working, and the working ones that it does not want.
+
+    Each leg enters the difference from the one below it. A leg that is not firm is listed even without a quantity,
+    because it may get one when it is sized again.
+    """
+    goal, trade = holding.goal, holding.trade
+    wanted: list[Missing] = []
+    reached: dict[int, Decimal] = {}
+    for leg in goal.entries:
+        side, held = leg.side, holding.held(leg.side)
+        below = reached.get(side, held)
+        is_reducing = held and (side != goal.side or held > goal.most or (trade and trade.ended_by))
+        is_behind_reversal = side in reached and holding.held(-side)
+        if not (is_reducing or is_behind_reversal) and (leg.quantity > below or not leg.is_firm):
+            stop, profit = protection_of(holding, leg)
+            terms = (
+                Terms("entry", side) if leg is goal.now else Terms("entry", side, leg.limit, leg.trigger, stop, profit)
+            )
+            reached[side] = max(leg.quantity, below)
+            wanted.append(Missing(leg, terms, reached[side] - below, stop, profit))
+    unwanted = [x for x in holding.orders.working.values() if x.terms.role == "entry" and not _serves(x, wanted)]
+    return wanted, unwanted
+
+
+def _serves(order: Order, wanted: list[Missing]) -> bool:
+    """Return whether an order serves one of the wanted entries, and take it from that.
+
+    What a market order leaves missing is entered once it has ended. An entry that has begun to fill goes on whatever
+    its levels are, because its stop then follows the position's.
+    """
+    for entry in () if order.is_canceling else wanted:
+        goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
+        if (goes_on or entry.terms == order.terms) and order.open <= entry.quantity:
+            entry.quantity -= order.open
+            if not entry.quantity or not (order.terms.limit or order.terms.trigger):
+                wanted.remove(entry)
+            return True
+    return False
+
+
+def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
+    """Cancel the entries that are not wanted or not allowed, and return those that risk is to judge now."""
+    orders, (missing, unwanted) = holding.orders, missing_entries(holding)
+    if not (missing or orders.working):
+        return missing
+    for order in unwanted:
+        cancel(desk, holding, order, NOT_WANTED)
+    barred = desk.constrained(holding, "stop", "close")
+    if orders.backoffs and is_backing_off(desk, holding, "stop"):
+        barred = "the venue refuses stops"
+    for order in orders.working.values():
+        if barred and order.terms.role == "entry":
+            cancel(desk, holding, order, barred)
+        elif order.terms.role == "entry" and votes.vetoes(desk, holding, order.terms.side):
+            cancel(desk, holding, order, VETOED)
+        if order.is_canceling:
+            missing = []
+    is_refused = orders.backoffs and any(is_backing_off(desk, holding, role) for role in ("entry", "exit", "stop"))
+    if is_refused:
+        return []
+    return [entry for entry in missing if _has_vote(desk, holding, entry)] if desk.has_voters else missing
+
+
+def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
+    """Return whether the vote allows an entry now. If not, arrange to look again when that may have changed."""
+    if entry.leg is holding.goal.now and (until := votes.awaited_until(desk, holding)):
+        desk.postponed[holding.name] = None
+        desk.wake(until, holding)
+        return False
+    if votes.allows_entry(desk, holding, entry.leg.side):
+        return True
+    if entry.leg.extra:
+        drop_leg(desk, holding, entry.leg)
+    elif desk.book.strategy.mode == "advisory":
+        desk.wake(holding.lead.signal.vote_ends_at, holding)
+    return False

@@ -1,0 +1,129 @@
+"""Requests orders and cancels, and notes them as working."""
+
+from __future__ import annotations
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequested, OrderRole
+
+
+def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApproved) -> None:
+    """Request an entry. Its stop and its take-profit go ahead of it, so no reader sees it unprotected."""
+    limit = approval.limit_price or approval.collar_price
+    request = desk.emit(
+        OrderRequested,
+        holding.name,
+        approval.id,
+        instrument=holding.name,
+        side=approval.side,
+        order_type="stop" if approval.trigger_price else "limit" if limit else "market",
+        quantity=approval.quantity,
+        role="entry",
+        approval=approval.id,
+        limit_price=limit,
+        trigger_price=approval.trigger_price,
+        max_notional=approval.max_notional,
+        place_from=_next_open(desk, holding),
+        place_by=approval.place_by,
+        expires_at=approval.expires_at,
+        post_only=desk.book.execution.style == "post_only"
+        and bool(approval.limit_price and not approval.trigger_price),
+    )
+    desk.events.pop()
+    holding.orders.working[request.id] = Order(
+        request.id,
+        entry.terms,
+        approval.quantity,
+        desk.seq,
+        desk.now,
+        expires_at=approval.expires_at,
+        market_price=float(entry.limit or holding.market.price),
+        is_post_only=request.post_only,
+    )
+    size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
+    holding.orders.lots[request.id] = Lot(
+        entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit
+    )
+    desk.active[holding.name] = None
+    if entry.stop:
+        place_protection(desk, holding, request.id, "stop", entry.stop)
+    if entry.take_profit:
+        place_protection(desk, holding, request.id, "target", entry.take_profit)
+    desk.events.append(request)
+
+
+def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApproved) -> None:
+    """Request an order that can only reduce the position."""
+    request = desk.emit(
+        OrderRequested,
+        holding.name,
+        approval.id,
+        instrument=holding.name,
+        side=approval.side,
+        order_type="limit" if terms.limit else "market",
+        quantity=approval.quantity,
+        role="exit",
+        approval=approval.id,
+        limit_price=terms.limit,
+        reduce_only=True,
+        place_from=_next_open(desk, holding),
+        exit_kind=approval.exit_kind,
+    )
+    holding.orders.working[request.id] = Order(
+        request.id, terms, approval.quantity, desk.seq, desk.now, market_price=holding.market.price
+    )
+
+
+def place_protection(
+    desk: Desk,
+    holding: Holding,
+    entry: str,
+    role: OrderRole,
+    level: Trigger,
+    kind: ExitKind | None = None,
+    replaces: str = "",
+) -> None:
+    """Request the stop or the take-profit of an entry."""
+    lot = holding.orders.lots[entry]
+    request = desk.emit(
+        OrderRequested,
+        holding.name,
+        desk.cause if kind else lot.approval,
+        instrument=holding.name,
+        side="sell" if lot.side > 0 else "buy",
+        order_type="stop" if role == "stop" else "take_profit",
+        quantity=lot.ordered,
+        role=role,
+        approval=lot.approval,
+        trigger_price=level.price,
+        trigger_distance=None if level.percent else level.distance,
+        trigger_pct=level.percent,
+        protects=entry,
+        reduce_only=True,
+        replaces=replaces,
+        exit_kind=kind,
+    )
+    holding.orders.protective[request.id] = Order(
+        request.id, Terms(role, -lot.side), lot.ordered, desk.seq, desk.now, entry, level
+    )
+
+
+def cancel(desk: Desk, holding: Holding, order: Order, reason: str) -> None:
+    """Request a cancel, once. The order may still fill."""
+    if not order.is_canceling:
+        order.is_canceling = True
+        desk.emit(CancelRequested, holding.name, desk.cause, instrument=holding.name, order=order.id, reason=reason)
+
+
+def cancel_entries(desk: Desk, holding: Holding, reason: str) -> None:
+    """Cancel an instrument's entries. What its goal still calls for is judged again once they have ended."""
+    for order in holding.orders.working.values():
+        if order.terms.role == "entry":
+            cancel(desk, holding, order, reason)
+
+
+def _next_open(desk: Desk, holding: Holding) -> int:
+    """Return when an instrument's market opens; 0 if it is open."""
+    opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
+    return opens_at if opens_at > desk.now else 0

@@ -1,0 +1,67 @@
+"""Prices an entry at the market in the book's `execution.style`: as a limit order, and what is left of it later.
+
+Each order is an ordinary entry with its own approval and stop. The next is sent only once the venue has ended the last.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.common.money import ZERO, exact, level_on_tick, moved_by_bps
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.progress import drop_leg, is_tried_once, settle_for
+from quorum.agents.state.trading import Missing, Schedule, SizedLeg
+from quorum.schemas.base import NS_PER_S
+
+
+def _step_ns(desk: Desk) -> int:
+    return (desk.book.execution.interval_s or desk.bar_s) * NS_PER_S
+
+
+def _step(desk: Desk, holding: Holding, schedule: Schedule) -> int:
+    return min(holding.clock.age(schedule.began_at, desk.now) // _step_ns(desk), desk.book.execution.steps)
+
+
+def start_of(desk: Desk, holding: Holding, schedule: Schedule, step: int) -> int:
+    """Return when an interval begins."""
+    return holding.clock.after(schedule.began_at, step * _step_ns(desk))
+
+
+def price(desk: Desk, holding: Holding, entry: Missing) -> bool:
+    """Give an entry its limit, or none if it is to cross the spread. Return False if no order is sent now."""
+    settings, schedule, side = desk.book.execution, entry.leg.schedule, entry.leg.side
+    near = moved_by_bps(exact(holding.market.price), -side * settings.offset_bps)
+    entry.limit = limit = level_on_tick(near, holding.instrument.at(desk.now).tick_size, -side)
+    if schedule is None or limit is None:
+        return True
+    step = _step(desk, holding, schedule)
+    if step == schedule.step and not schedule.has_crossed:
+        desk.wake(start_of(desk, holding, schedule, step + 1), holding)
+        return False
+    is_far = side * (limit - moved_by_bps(schedule.price, side * settings.max_chase_bps)) > ZERO
+    if not schedule.has_crossed and step < settings.steps and not is_far:
+        return True
+    if settings.then == "cross" and not schedule.has_crossed:
+        entry.limit = None
+        return True
+    _give_up(desk, holding, entry.leg)
+    return False
+
+
+def _give_up(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
+    """Settle for what has filled. An entry that has got nothing begins again with the next bar."""
+    leg.schedule = None
+    if is_tried_once(holding, leg):
+        drop_leg(desk, holding, leg)
+    elif leg.has_filled and holding.held(leg.side):
+        settle_for(holding, leg, holding.held(leg.side))
+    else:
+        leg.is_firm, holding.wake_bar = False, holding.market.bars + 1
+
+
+def note_order(desk: Desk, holding: Holding, entry: Missing, max_notional: Decimal) -> Schedule:
+    """Note that an order is sent for an entry."""
+    leg = entry.leg
+    schedule = leg.schedule = leg.schedule or Schedule(desk.now, exact(holding.market.price), max_notional)
+    schedule.step, schedule.has_crossed = _step(desk, holding, schedule), entry.limit is None
+    return schedule

@@ -1,0 +1,255 @@
+"""The limits on size. Each is a sum over instruments that grows in proportion to an entry's notional.
+
+That one form serves to cut an entry, to share room among many, to scale weights, and to check resting entries again.
+Working entries count as filled, at the last price or their own if that is higher, and exits as not filled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterator
+from decimal import Decimal
+
+from msgspec import Struct
+
+from quorum.agents.common.money import ONE, ZERO, exact, figure
+from quorum.agents.common.rates import converted
+from quorum.agents.desk import Desk, Holding
+
+
+class Exposure(Struct, gc=False):
+    """What the book may come to hold of one instrument. Amounts are in the book's currency."""
+
+    holding: Holding
+    price: Decimal
+    unit: Decimal
+    """Notional of one unit, at the last price or at a higher one that an entry waits for."""
+    long: Decimal
+    """The quantity if every entry on that side fills. `short` is that of the other side."""
+    short: Decimal
+
+    def on(self, side: int) -> Decimal:
+        """Return the notional on a side."""
+        return (self.long if side > 0 else self.short) * self.unit
+
+
+def exposure_of(desk: Desk, holding: Holding, highest: Decimal = ZERO) -> Exposure:
+    """Return an instrument's exposure. `highest` is the price of an entry that is not working yet."""
+    price, position = exact(holding.market.price), holding.position.quantity
+    long, short = (position, ZERO) if position > ZERO else (ZERO, -position)
+    for order in holding.orders.working.values():
+        if (terms := order.terms).role == "entry":
+            long, short = (long + order.open, short) if terms.side > 0 else (long, short + order.open)
+            highest = max(highest, terms.trigger or terms.limit or ZERO)
+    return Exposure(holding, price, desk.unit(holding, max(highest, abs(price))), long, short)
+
+
+class Limit:
+    """A limit on the gross notional of all instruments, in percent of equity. The others differ from it in parts."""
+
+    is_shared = True
+    """Whether it adds up several instruments."""
+    is_passing = False
+    """Whether the room comes back as orders fill, so that a rebalance enters the rest later."""
+    bounds_fill = True
+    """Whether a higher price at the fill could break it."""
+
+    def __init__(self, desk: Desk, name: str, value: Decimal) -> None:
+        self.desk, self.name, self.value, self.text = desk, name, value, figure(value)
+
+    def most(self, equity: Decimal) -> Decimal:
+        """Return the largest sum that is allowed."""
+        return equity * self.value / 100
+
+    def rate(self, exposure: Exposure, side: int) -> Decimal:
+        """Return what a unit of notional on a side adds to the sum."""
+        return ONE
+
+    def uses(self, exposure: Exposure) -> Decimal:
+        """Return an instrument's part of the sum."""
+        return self.keeps(exposure, 1 if exposure.long > exposure.short else -1)
+
+    def keeps(self, exposure: Exposure, side: int) -> Decimal:
+        """Return what an entry on a side adds to. The other side does not count, because it is closed first."""
+        return self.rate(exposure, side) * exposure.on(side)
+
+    def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
+        """Return a sum in the unit of the setting, for the log; None if it cannot be put that way."""
+        return total * 100 / equity if equity else None
+
+
+class Position(Limit):
+    """The notional of one instrument."""
+
+    is_shared = False
+
+
+class Weighted(Limit):
+    """The notional of some instruments, or a part of it such as their margin."""
+
+    def __init__(self, desk: Desk, name: str, value: Decimal, weight: Callable[[Holding], Decimal]) -> None:
+        super().__init__(desk, name, value)
+        self._rates = [weight(each) for each in desk.listed]
+
+    def rate(self, exposure: Exposure, side: int) -> Decimal:
+        return self._rates[exposure.holding.index]
+
+
+class Quantity(Weighted):
+    """The units that are held of all listings of a symbol."""
+
+    bounds_fill = False
+
+    def most(self, equity: Decimal) -> Decimal:
+        return self.value
+
+    def rate(self, exposure: Exposure, side: int) -> Decimal:
+        return exposure.unit and super().rate(exposure, side) / exposure.unit
+
+    def shown(self, total: Decimal, equity: Decimal) -> Decimal:
+        return total
+
+
+class OrderSize(Limit):
+    """The notional of one order."""
+
+    is_shared, is_passing = False, True
+
+    def most(self, equity: Decimal) -> Decimal:
+        return self.value
+
+    def keeps(self, exposure: Exposure, side: int) -> Decimal:
+        return ZERO
+
+    def shown(self, total: Decimal, equity: Decimal) -> Decimal:
+        return total
+
+
+class Net(Limit):
+    """The notional on one side, less that of the hedges. A hedge counts from its fill until it has an exit."""
+
+    is_passing = True
+
+    def __init__(self, desk: Desk, name: str, value: Decimal, side: int) -> None:
+        super().__init__(desk, name, value)
+        self._side = side
+
+    def rate(self, exposure: Exposure, side: int) -> Decimal:
+        return Decimal(side * self._side)
+
+    def uses(self, exposure: Exposure) -> Decimal:
+        holding = exposure.holding
+        exits = (x.open for x in holding.orders.working.values() if x.terms.role == "exit")
+        hedge = max(holding.held(-self._side) - sum(exits, ZERO), ZERO)
+        return exposure.on(self._side) - hedge * self.desk.unit(holding, abs(exposure.price))
+
+
+class Cash(Limit):
+    """The equity that is tied up as payment, initial margin or fees. A short sale on spot ties up its notional."""
+
+    def most(self, equity: Decimal) -> Decimal:
+        return equity - super().most(equity)
+
+    def rate(self, exposure: Exposure, side: int) -> Decimal:
+        return _initial(exposure.holding) + self.desk.fee(exposure.holding, side)
+
+    def uses(self, exposure: Exposure) -> Decimal:
+        holding, side = exposure.holding, 1 if exposure.long > exposure.short else -1
+        value = self.desk.value(holding)
+        base = value if _is_cross(holding) else converted(holding.position.cost, self.desk.rate(holding))
+        unfilled = exposure.on(side) - abs(holding.position.quantity) * exposure.unit
+        entries = unfilled and unfilled * Cash.rate(self, exposure, side) + self._min_fee(holding)
+        return value - base + abs(base) * _initial(holding) + entries
+
+    def keeps(self, exposure: Exposure, side: int) -> Decimal:
+        holding, min_fee = exposure.holding, self._min_fee(exposure.holding)
+        if exposure.on(side):
+            return self.uses(exposure) + min_fee
+        closed = abs(self.desk.value(holding))
+        return min_fee + (closed and closed * self.desk.fee(holding, side) + min_fee)
+
+    def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
+        return super().shown(equity - total, equity)
+
+    def _min_fee(self, holding: Holding) -> Decimal:
+        return self.desk.book.venue.at(holding.name).min_fee * self.desk.rate(holding)
+
+
+class Liquidation(Cash):
+    """The same, but a cross position needs its maintenance margin after a move of so many percent against it."""
+
+    def most(self, equity: Decimal) -> Decimal:
+        return equity
+
+    def rate(self, exposure: Exposure, side: int) -> Decimal:
+        return super().rate(exposure, side) + self._extra(exposure.holding, side)
+
+    def uses(self, exposure: Exposure) -> Decimal:
+        side = 1 if exposure.long > exposure.short else -1
+        return super().uses(exposure) + exposure.on(side) * self._extra(exposure.holding, side)
+
+    def shown(self, total: Decimal, equity: Decimal) -> None:
+        return None
+
+    def _extra(self, holding: Holding, side: int) -> Decimal:
+        margin = _maintenance(holding)
+        return margin - _initial(holding) + (1 - side * margin) * self.value / 100 if _is_cross(holding) else ZERO
+
+
+def _is_cross(holding: Holding) -> bool:
+    return holding.instrument.kind != "spot" and holding.instrument.margin_mode == "cross"
+
+
+def _initial(holding: Holding) -> Decimal:
+    return ONE / holding.instrument.leverage
+
+
+def _maintenance(holding: Holding) -> Decimal:
+    return exact(holding.instrument.maintenance_margin_pct) / 100
+
+
+def _of_contracts(rate: Callable[[Holding], Decimal]) -> Callable[[Holding], Decimal]:
+    return lambda holding: ZERO if holding.instrument.kind == "spot" else rate(holding)
+
+
+def _among(names: Container[str]) -> Callable[[Holding], Decimal]:
+    return lambda holding: Decimal(holding.instrument.is_among(names))
+
+
+def _table(desk: Desk) -> Iterator[Limit]:
+    values, has_contracts = desk.exact, desk.book.has_derivatives
+    for symbol, most in desk.limits.max_quantity.items():
+        yield Quantity(desk, "max_quantity", most, _among([symbol]))
+    yield Position(desk, "max_position_pct", values["max_position_pct"])
+    yield Limit(desk, "max_exposure_pct", values["max_exposure_pct"])
+    if (name := "max_net_exposure_pct") in values:
+        yield from (Net(desk, name, values[name], side) for side in (1, -1))
+    for label, group in desk.limits.groups.items():
+        yield Weighted(desk, f"groups.{label}", exact(group.max_exposure_pct), _among(group.instruments))
+    if (name := "min_cash_pct") in values or has_contracts:
+        yield Cash(desk, name if name in values else "leverage", values.get(name, ZERO))
+    for name, rate in ("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance):
+        if name in values:
+            yield Weighted(desk, name, values[name], _of_contracts(rate))
+    if (name := "min_liquidation_distance_pct") in values and has_contracts:
+        yield Liquidation(desk, name, values[name])
+    if (name := "max_order_notional") in values:
+        yield OrderSize(desk, name, values[name])
+
+
+def limits_of(desk: Desk) -> list[Limit]:
+    """Return the limits that are set, in the order in which they are applied."""
+    return desk.derived(_limits)
+
+
+def _limits(desk: Desk) -> list[Limit]:
+    return list(_table(desk))
+
+
+def withdrawable(desk: Desk) -> Decimal:
+    """Return the cash that can be paid out. Contracts keep their initial margin, and the limits on margin hold."""
+    equity, exposures = desk.equity(), [exposure_of(desk, desk.holdings[name]) for name in desk.active]
+    if all(each.holding.instrument.kind == "spot" for each in exposures):
+        return min(desk.cash(), equity)
+    on_margin = [x for x in limits_of(desk) if isinstance(x, Liquidation) or x.name.endswith("margin_pct")]
+    needs = (sum(map(x.uses, exposures), ZERO) / x.most(ONE) for x in (Cash(desk, "leverage", ZERO), *on_margin))
+    return equity - max(ZERO, *needs)

@@ -1,0 +1,231 @@
+"""Holds a sized entry until the book's risk file has checked it and, if it is large, a person has confirmed it.
+
+Both answer through the journal. An answer only bounds the entry, which is then judged again at fresh prices.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
+from quorum.agents.common.money import CENT, COST_STEP, exact, floor_to_step, plain, to_cent
+from quorum.agents.common.rejections import VETOED, Denial, Reason
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import votes
+from quorum.agents.goals.levels import price_of
+from quorum.agents.goals.progress import drop_leg
+from quorum.agents.goals.sizer import is_too_small
+from quorum.agents.risk import decisions
+from quorum.agents.risk.room import Cut
+from quorum.agents.state.trading import Missing, Permit, SizedLeg
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.decisions import Clamp, ConfirmationRequested
+from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked
+
+_SILENCE = EntryCap(check="risk.code", notional=0.0, reason="the risk file did not answer in time")
+
+
+def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Denial | None:
+    """Return an entry as far as it is permitted, or why it is not. Return None if it waits for an answer."""
+    permits = holding.permits
+    if consent := _find(permits.confirmations, entry):
+        cut.quantity = min(cut.quantity, consent.quantity)
+    if desk.book.risk.code:
+        if not (check := _answered_check(desk, holding, entry, cut)):
+            return None
+        if denial := _apply_caps(holding, check, cut):
+            return denial
+        permits.checks.remove(check)
+    if consent:
+        permits.confirmations.remove(consent)
+    elif not entry.leg.schedule and needs_person(desk, holding, entry.leg.side, cut):
+        proposal = decisions.propose(desk, holding, entry)
+        permits.confirmations.append(ask_person(desk, holding, entry.leg, cut.quantity, cut.unit, proposal))
+        return None
+    return cut
+
+
+def _find(permits: list[Permit], entry: Missing) -> Permit | None:
+    return next((each for each in permits if each.leg == entry.leg.key), None) if permits else None
+
+
+def pass_time(desk: Desk, holding: Holding) -> None:
+    """End the questions that have lapsed, or whose entries are no longer wanted."""
+    permits, legs = holding.permits, {leg.key for leg in holding.goal.entries}
+    for permit in list(permits.confirmations):
+        if permit.leg not in legs:
+            _end(desk, holding, permit, Denial("a newer proposal takes its place"))
+        elif votes.vetoes(desk, holding, permit.leg[0]):
+            _end(desk, holding, permit, Denial(VETOED))
+        elif holding.reach(permit.leg[0]) != permit.adds_to:
+            _end(desk, holding, permit, Denial("the position has changed since"))
+        elif permit.expires_at <= desk.now:
+            refuse(desk, holding, permit, Denial("not confirmed in time"))
+    if permits.manual and permits.manual[1].expires_at <= desk.now:
+        refuse(desk, holding, permits.manual[1], Denial("not confirmed in time"))
+    _expire_checks(desk, holding)
+    for permit in (*awaiting_person(holding), *(each for each in permits.checks if not each.is_answered)):
+        desk.wake(permit.expires_at, holding)
+
+
+# The risk file
+
+
+def _answered_check(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Permit | None:
+    """Return the risk file's answer about an entry. If there is none, ask once it has no other question."""
+    check, leg, name = _find(holding.permits.checks, entry), entry.leg, holding.name
+    if check and check.is_answered:
+        if desk.approvals.checking == (name, check.id):
+            _next_turn(desk)
+        return check
+    if desk.approvals.checking:
+        desk.postponed[name] = None
+        return None
+    stop = price_of(entry.stop, leg.price, -leg.side)
+    request = desk.emit(
+        CheckRequested,
+        name,
+        holding.goal.cause,
+        side="buy" if leg.side > 0 else "sell",
+        price=float(leg.price),
+        notional=float(cut.quantity * cut.unit),
+        stop_price=stop and float(stop),
+    )
+    expires_at, desk.approvals.checking = desk.now + ANSWER_WITHIN_NS, (name, request.id)
+    holding.permits.checks.append(
+        Permit(
+            id=request.id, leg=leg.key, quantity=cut.quantity, adds_to=holding.reach(leg.side), expires_at=expires_at
+        )
+    )
+    desk.wake(expires_at, holding)
+    return None
+
+
+def _expire_checks(desk: Desk, holding: Holding) -> None:
+    for check in list(holding.permits.checks):
+        if not check.is_answered and check.expires_at <= desk.now:
+            check.is_answered, check.caps, check.bars = True, (_SILENCE,), holding.market.bars
+            desk.alert("warning", f"{holding.name}: an entry is refused, because {_SILENCE.reason}", holding.name)
+        elif check.is_answered and holding.market.bars > check.bars:
+            holding.permits.checks.remove(check)
+
+
+def record_check(desk: Desk, holding: Holding, event: EntryChecked) -> None:
+    """Note the risk file's answer, unless it is late or repeated."""
+    for check in holding.permits.checks:
+        if check.id == event.request and not check.is_answered:
+            check.is_answered, check.caps, check.bars = True, event.caps, holding.market.bars
+            desk.touch(holding)
+
+
+def _apply_caps(holding: Holding, check: Permit, cut: Cut) -> Denial | None:
+    cut.quantity = min(cut.quantity, check.quantity)
+    for cap in check.caps:
+        if not cap.notional > 0.0:
+            return Denial("risk rule", cap.check, value=cap.reason)
+        most, notional = plain(floor_to_step(exact(min(cap.notional, 1e18)), COST_STEP)), cut.quantity * cut.unit
+        cut.max_notional = min(cut.max_notional, holding.reach(check.leg[0]) * cut.unit + most)
+        if notional > most:
+            before, after = to_cent(notional), to_cent(most)
+            cut.clamps.append(Clamp(limit=cap.check, value=most, before=before, after=after, reason=cap.reason))
+            cut.quantity, cut.is_final = floor_to_step(most / cut.unit, holding.instrument.lot_size), True
+            if is_too_small(holding, cut.quantity, cut.price):
+                return Denial("too small", cap.check, f"{most:f}", str(after))
+    return None
+
+
+def drop_unused_check(desk: Desk) -> None:
+    """Forget an answer that its decision had no use for. It would hold up the other entries, and go out of date."""
+    if desk.approvals.checking:
+        name, id = desk.approvals.checking
+        checks = desk.holdings[name].permits.checks
+        if all(each.is_answered for each in checks):
+            checks[:] = [each for each in checks if each.id != id]
+            _next_turn(desk)
+
+
+def _next_turn(desk: Desk) -> None:
+    desk.approvals.checking = None
+    desk.touch_postponed()
+
+
+# A person
+
+
+def needs_person(desk: Desk, holding: Holding, side: int, cut: Cut) -> bool:
+    """Return whether an entry needs confirmation. If not, bound it so that this holds at the fill, too."""
+    if desk.constrained(holding, "ask"):
+        return True
+    if (most := desk.exact.get("confirm_above_notional")) is None:
+        return False
+    if (cut.quantity + holding.reach(side)) * cut.unit > most:  # adds must not creep past it
+        return True
+    cut.max_notional = min(cut.max_notional, most)
+    return False
+
+
+def ask_person(
+    desk: Desk, holding: Holding, leg: SizedLeg, quantity: Decimal, unit: Decimal, proposal: str, **manual: object
+) -> Permit:
+    """Request a confirmation. `manual` has the fields of `ConfirmationRequested` that describe a manual trade."""
+    expires_at = desk.now + int(desk.limits.confirm_within_s) * NS_PER_S
+    request = desk.emit(
+        ConfirmationRequested,
+        holding.name,
+        proposal,
+        instrument=holding.name,
+        proposal=proposal,
+        side="buy" if leg.side > 0 else "sell",
+        quantity=plain(quantity),
+        notional=to_cent(max(quantity * unit, CENT)),
+        expires_at=expires_at,
+        request=holding.goal.request,
+        breaker=desk.constrained(holding, "ask"),
+        **manual,
+    )
+    desk.wake(expires_at, holding)
+    adds_to = holding.reach(leg.side)
+    return Permit(
+        id=request.id, leg=leg.key, quantity=quantity, adds_to=adds_to, expires_at=expires_at, proposal=proposal
+    )
+
+
+def not_awaiting_person(holding: Holding, entries: list[Missing]) -> list[Missing]:
+    """Return the entries on sides without an open question. A confirmed one keeps its proposal."""
+    permits = holding.permits.confirmations
+    for entry in entries:
+        if permit := _find(permits, entry):
+            entry.proposal = permit.proposal
+    return [entry for entry in entries if all(x.is_answered or x.leg[0] != entry.leg.side for x in permits)]
+
+
+def awaiting_person(holding: Holding) -> list[Permit]:
+    """Return an instrument's confirmations that have not been used."""
+    permits = holding.permits
+    return [*permits.confirmations, permits.manual[1]] if permits.manual else [*permits.confirmations]
+
+
+def refuse(desk: Desk, holding: Holding, permit: Permit, denial: Denial) -> None:
+    """Reject a trade that a person has not confirmed. It is not proposed again before a new signal."""
+    legs = [leg for leg in holding.goal.entries if leg.key == permit.leg and permit in holding.permits.confirmations]
+    _end(desk, holding, permit, denial)
+    for leg in legs:
+        if leg.extra and holding.trade and holding.trade.managed:
+            holding.trade.managed.may_add = False
+        drop_leg(desk, holding, leg)
+
+
+def end_all(desk: Desk, holding: Holding, reason: Reason) -> None:
+    """End an instrument's questions. What its goal still calls for is asked again."""
+    holding.permits.checks.clear()
+    for permit in awaiting_person(holding):
+        _end(desk, holding, permit, Denial(reason))
+
+
+def _end(desk: Desk, holding: Holding, permit: Permit, denial: Denial) -> None:
+    permits, request = holding.permits, holding.goal.request
+    if permits.manual and permits.manual[1] is permit:
+        request, permits.manual = permits.manual[0].id, None
+    else:
+        permits.confirmations.remove(permit)
+    decisions.log_rejection(desk, holding, permit.proposal, denial, request, permit.adds_to)

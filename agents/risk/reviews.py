@@ -1,0 +1,91 @@
+"""Judges what is not an entry but adds risk all the same: new weights, a wider stop, and entries that keep resting."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure
+from quorum.agents.common.rejections import RETRY_S, Denial
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.sizer import kept, loss_at_stop
+from quorum.agents.risk.checks import halted, reward_to_risk
+from quorum.agents.risk.limits import Exposure, exposure_of
+from quorum.agents.risk.room import ROUNDING, Room, scale_of_weights
+from quorum.agents.state.trading import Trade, Trigger
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeRejected
+from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
+
+
+def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Decimal) -> float:
+    """Return the one factor by which a portfolio's weights are multiplied, so that their proportions stay."""
+    values = {name: float(desk.value(desk.holdings[name])) for name in sorted(desk.active)}
+    held = {name: round(value / (float(equity) or 1.0), 6) for name, value in values.items() if value}
+    wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=held)
+    scale, limit = scale_of_weights(desk, weights)
+    desk.emit(PortfolioScaled, desk.book.name, wanted.id, of="weights", scale=scale, limit=limit)
+    return scale
+
+
+def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool:
+    """Approve or reject a wider stop. Every limit that has read the entry's stop must hold for this one too."""
+    name = holding.name
+    proposal = desk.emit(StopProposed, name, desk.cause, instrument=name, stop_price=stop)
+    if denial := halted(desk, holding) or _too_wide(desk, holding, trade, stop):
+        why = {"reason": denial.reason, "limit": denial.limit, "limit_value": denial.limit_value, "value": denial.value}
+        desk.emit(TradeRejected, name, proposal.id, instrument=name, proposal=proposal.id, adds=True, **why)
+        return False
+    desk.emit(StopApproved, name, proposal.id, instrument=name, stop_price=stop)
+    return True
+
+
+def _too_wide(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> Denial | None:
+    entry = max(trade.rolled[1] if trade.rolled else holding.entry_price(), FINEST_TICK)
+    if stop and trade.side * (stop - entry) >= ZERO:  # it gives back only profit
+        return None
+    if desk.limits.sizing == "risk_per_trade":
+        loss = loss_at_stop(desk, holding, trade.side, entry, Trigger(stop)) if stop else float(entry)
+        most, quantity = desk.exact["risk_per_trade_pct"], max(kept(holding, trade.side)[1], holding.reach(trade.side))
+        if isinstance(loss, Denial) or quantity * desk.unit(holding, exact(loss)) * 100 > desk.equity() * most:
+            return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
+    if desk.limits.min_reward_to_risk:
+        is_passed, least, ratio = reward_to_risk(desk, holding, entry, stop, trade.take_profit)
+        if not is_passed:
+            return Denial("the stop is too wide", "min_reward_to_risk", str(least), str(ratio))
+    return None
+
+
+def oversized(desk: Desk) -> Iterator[Holding]:
+    """Yield the instruments whose working entries no longer fit the limits.
+
+    Entries are checked each hour, or each bar if bars are longer, and whenever a hedge may have gone.
+    """
+    if is_due := desk.now >= desk.approvals.review_at:
+        every = max(RETRY_S, desk.bar_s) * NS_PER_S
+        desk.approvals.review_at = (desk.now // every + 1) * every
+    elif not desk.limits.max_net_exposure_pct:
+        return
+    room = None
+    for holding in map(desk.holdings.__getitem__, sorted(desk.active)):
+        orders = holding.orders.working.values()
+        for side in dict.fromkeys(x.terms.side for x in orders if x.terms.role == "entry" and not x.is_canceling):
+            room = room or Room(desk, max(desk.equity(), ZERO) * ROUNDING)
+            bounds = room.bounds(_at_own_prices(desk, holding, side), side)
+            if any(most < ZERO for limit, most, _, _ in bounds if is_due or limit.is_passing):
+                yield holding
+                break
+
+
+def _at_own_prices(desk: Desk, holding: Holding, side: int) -> Exposure:
+    """Return an exposure at the highest price at which its entries can fill. A rally does not enlarge a limit below."""
+    exposure = exposure_of(desk, holding)
+    entries = [x.terms for x in holding.orders.working.values() if x.terms.role == "entry" and x.terms.side == side]
+    prices = [
+        (max if bool(terms.trigger) == (side > 0) else min)(
+            terms.trigger or terms.limit or exposure.price, exposure.price
+        )
+        for terms in entries
+    ]
+    exposure.unit = desk.unit(holding, abs(max(prices)))
+    return exposure

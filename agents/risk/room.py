@@ -1,0 +1,126 @@
+"""Shares the room under the limits. Only here do instruments compete, and their names and order play no part."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from decimal import Decimal
+from math import nextafter
+
+from msgspec import Struct
+
+from quorum.agents.common.money import ONE, ZERO, exact
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.risk.limits import Exposure, Limit, exposure_of, limits_of
+from quorum.schemas.events.decisions import Clamp
+
+ROUNDING = Decimal("1.000000001")
+"""Factor by which weights may exceed a limit, since floats that are meant to add up to 1 seldom do."""
+Asks = dict[tuple[str, int], Decimal]
+"""Notional by instrument and side."""
+
+
+class Cut(Struct, gc=False):
+    """What the limits leave of an entry. Amounts are in the book's currency."""
+
+    quantity: Decimal
+    unit: Decimal
+    """Notional of one unit."""
+    price: Decimal
+    """At which the venue values the order."""
+    max_notional: Decimal
+    """Of the whole position, at the fill."""
+    clamps: list[Clamp]
+    bounds: list[tuple[Limit, Decimal, Decimal, Decimal]]
+    """As `Room.bounds` yields them."""
+    is_final: bool
+    """False if the rest is entered once this has filled."""
+
+
+class Room:
+    """What the limits leave during one decision."""
+
+    def __init__(self, desk: Desk, equity: Decimal) -> None:
+        self.desk, self.equity, self.limits = desk, equity, limits_of(desk)
+        self._used: dict[Limit, dict[str, Decimal]] = {limit: {} for limit in self.limits if limit.is_shared}
+        self._totals = dict.fromkeys(self._used, ZERO)
+        self._stale = dict.fromkeys(desk.active)
+        """Instruments whose part of the sums has yet to be worked out."""
+
+    def changed(self, holding: Holding) -> None:
+        """Note that an instrument has a new order."""
+        self._stale[holding.name] = None
+
+    def others(self, limit: Limit, name: str = "") -> Decimal:
+        """Return what all instruments but one use of a limit."""
+        if not limit.is_shared:
+            return ZERO
+        for stale in [each for each in self._stale if each != name]:
+            del self._stale[stale]
+            exposure = exposure_of(self.desk, self.desk.holdings[stale])
+            for each, used in self._used.items():
+                before, used[stale] = used.get(stale, ZERO), each.uses(exposure)
+                self._totals[each] += used[stale] - before
+        return self._totals[limit] - self._used[limit].get(name, ZERO)
+
+    def bounds(self, exposure: Exposure, side: int) -> Iterator[tuple[Limit, Decimal, Decimal, Decimal]]:
+        """Yield the limits on an entry: each with the notional that it leaves, the sum so far, and the entry's rate."""
+        for limit in self.limits:
+            if (rate := limit.rate(exposure, side)) > ZERO:
+                used = self.others(limit, exposure.holding.name) + limit.keeps(exposure, side)
+                yield limit, (limit.most(self.equity) - used) / rate, used, rate
+
+    def shares(self, asks: Asks, exposures: Mapping[str, Exposure]) -> dict[Limit, Asks]:
+        """Return the shared limits that cannot take all entries, each with the notional that it grants to each.
+
+        Entries get the room in proportion to what they need. The tightest limit cuts first, and what its entries then
+        cannot use under the other limits goes to the rest (progressive filling).
+        """
+        short: dict[Limit, Asks] = {}
+        settled: Asks = {}
+        while True:
+            cuts = {x: self._cut(x, asks | settled, settled, exposures) for x in self._used if x not in short}
+            tightest = max(cuts, key=lambda each: cuts[each][0], default=None)
+            if tightest is None or not cuts[tightest][0]:
+                return short
+            short[tightest] = cuts[tightest][1]
+            settled |= short[tightest]
+
+    def _cut(self, limit: Limit, asks: Asks, settled: Asks, exposures: Mapping[str, Exposure]) -> tuple[Decimal, Asks]:
+        """Return the share of their need that the unsettled entries lack under a limit, and what each entry then gets.
+
+        A reversal first takes over the room of its old side.
+        """
+        room, needs, needed = limit.most(self.equity) - self.others(limit), {}, dict[str, tuple[Decimal, bool]]()
+        for (name, side), notional in asks.items():
+            exposure, is_open = exposures[name], (name, side) not in settled
+            if (rate := limit.rate(exposure, side)) > ZERO:
+                need = max(limit.keeps(exposure, side) + rate * notional - self._used[limit].get(name, ZERO), ZERO)
+                needs[name, side] = need / rate if is_open else ZERO
+                needed[name] = max((need, is_open), needed.get(name, (ZERO, False)))  # of two stop entries, one fills
+        excess = sum((need for need, _ in needed.values()), ZERO) - room
+        if excess <= ZERO or not needs:
+            return ZERO, {}
+        lacking = excess / max(excess, sum((need for need, is_open in needed.values() if is_open), ZERO))
+        return lacking, {key: asks[key] - lacking * need for key, need in needs.items()}
+
+    def oldest_reduction(self, limit: Limit) -> list[tuple[int, str]]:
+        """Return the two oldest exits at the market and cancels of entries that free room: times and instruments."""
+        found: dict[str, int] = {}
+        for name, used in self._used[limit].items():
+            for order in self.desk.holdings[name].orders.working.values() if used > ZERO else ():
+                if order.is_canceling if order.terms.role == "entry" else not (order.terms.limit or order.is_canceling):
+                    found.setdefault(name, order.placed_at)
+        return sorted((at, name) for name, at in found.items())[:2]
+
+
+def scale_of_weights(desk: Desk, weights: Mapping[str, float]) -> tuple[float, str]:
+    """Return the largest factor up to 1 at which weights fit the limits in percent, and the limit that sets it."""
+    wanted = [(exposure_of(desk, desk.holdings[x]), 1 if w > 0 else -1, exact(abs(w))) for x, w in weights.items()]
+    scale, name = ONE, ""
+    for limit in limits_of(desk):
+        if wanted and not limit.most(ZERO):
+            parts = [weight * limit.rate(exposure, side) for exposure, side, weight in wanted]
+            needed, most = sum(parts, ZERO) if limit.is_shared else max(parts), limit.most(ONE)
+            if needed > most * ROUNDING and most / needed < scale:
+                scale, name = most / needed, limit.name
+    return float(scale) if exact(float(scale)) <= scale else nextafter(float(scale), 0.0), name

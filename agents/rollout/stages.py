@@ -1,0 +1,181 @@
+"""Decides who votes on a question. A candidate goes from shadow mode to a share of the questions to a full vote.
+
+A candidate votes in place of another model, so the size of the vote never changes. Whichever of the two does not
+vote is still asked: they are compared on the same questions, and a demotion gives the vote back at once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator
+from hashlib import sha256
+from itertools import takewhile
+from typing import NamedTuple
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.agents.rollout.record import objection
+from quorum.agents.state.rollout import Trial
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.rollout import (
+    VOTING,
+    DemotionRequested,
+    ModelStageChanged,
+    PromotionRequested,
+    Stage,
+)
+from quorum.schemas.fields import as_name
+
+NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
+_OPERATIONAL = frozenset(
+    "latency_ms region api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch max_concurrent"
+    " max_calls_per_min code weights".split()
+)
+"""Settings of a model that do not change its answers. Of a file, `version_of` has the digest."""
+
+
+class Panel(NamedTuple):
+    """The voters of one question."""
+
+    voters: tuple[str, ...]
+    """Who votes, in the order of `analysts.models`."""
+    asked: tuple[str, ...]
+    """Who is asked, apart from the screening model."""
+    shadows: tuple[str, ...] = ()
+    """Whose answers are only measured."""
+
+
+def _replaces(desk: Desk) -> dict[str, str]:
+    return {each.model: each.replaces for each in desk.book.rollout.candidates}
+
+
+def trials_of(desk: Desk) -> dict[str, Trial]:
+    """Return the trials by candidate. Each starts in shadow mode."""
+    trials = desk.rollout.trials
+    if new := [name for name in desk.derived(_replaces) if name not in trials]:
+        trials |= {name: Trial(version=version_of(desk.book, name)) for name in new}
+        _follow_incumbents(desk)
+    return trials
+
+
+def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
+    """End the trials of removed candidates, and restart those of changed ones: a record belongs to one version."""
+    book, trials, known = desk.book, trials_of(desk), [each.model for each in before.rollout.candidates]
+    for name, trial in list(trials.items()):
+        trial.rounds = [x for x in trial.rounds if all(one.instrument in desk.holdings for one in x.questions.values())]
+        if name not in desk.derived(_replaces):
+            yield move(desk, name, "removed", "it is no longer among rollout.candidates")
+            del trials[name]
+        elif name not in known:
+            yield move(desk, name, "shadow", "it was added to the book")
+        elif terms_of(before, name) != terms_of(book, name):
+            trials[name] = Trial(version=version_of(book, name))
+            reason = "the model, the model that it replaces, its prompt or the horizon has changed"
+            yield move(desk, name, "shadow", reason)
+        elif _steering(before, rival := incumbent_of(desk, name)) != _steering(book, rival):
+            trial.rival = ""
+    _follow_incumbents(desk)
+    reset_due(desk)
+
+
+def incumbent_of(desk: Desk, model: str) -> str:
+    """Return the model that a candidate must beat: the latest earlier one with a full vote in its place."""
+    replaces = desk.derived(_replaces)
+    earlier = [name for name in takewhile(model.__ne__, replaces) if replaces[name] == replaces[model]]
+    return next((name for name in reversed(earlier) if desk.rollout.trials[name].stage == "full"), replaces[model])
+
+
+def _follow_incumbents(desk: Desk) -> None:
+    """Start a comparison again if its incumbent has changed: a lead over one model says nothing about another."""
+    for name in desk.derived(_replaces):
+        trial, incumbent = desk.rollout.trials[name], incumbent_of(desk, name)
+        if trial.rival != (rival := f"{incumbent} {version_of(desk.book, incumbent)}"):
+            trial.rival, trial.in_stage, trial.is_announced = rival, 0.0, False
+            trial.record.lead = trial.record.lag = 0.0
+
+
+def objection_to(desk: Desk, model: str) -> str:
+    """Return why a candidate cannot be promoted now, or an empty string."""
+    trial = trials_of(desk)[model]
+    if trial.stage not in NEXT:
+        return "it has a full vote" if trial.stage == "full" else "it was stopped"
+    return objection(trial.record, round(trial.in_stage), desk.book.rollout)
+
+
+def reset_due(desk: Desk) -> None:
+    """Ask for a clock tick when the next round closes."""
+    desk.rollout.due = min([each.rounds[0].due for each in desk.rollout.trials.values() if each.rounds], default=NEVER)
+
+
+def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) -> Iterator[ModelStageChanged]:
+    """Promote a candidate by one stage if its record allows it, or return it to shadow mode with its record."""
+    trial, verb = trials_of(desk).get(event.model), "promoted" if type(event) is PromotionRequested else "demoted"
+    if trial is None:
+        reason = "it is not among rollout.candidates"
+    elif verb == "promoted":
+        reason = objection_to(desk, event.model)
+    else:
+        reason = "" if trial.stage in VOTING else "it has no vote"
+    if trial is None or reason:
+        desk.refuse(f"{event.model} cannot be {verb}: {reason}")
+    else:
+        yield move(
+            desk, event.model, NEXT[trial.stage] if verb == "promoted" else "shadow", event.reason, event.operator
+        )
+        trial.is_held_back = verb == "demoted"
+
+
+def move(desk: Desk, name: str, stage: Stage, reason: str, operator: str = "") -> ModelStageChanged:
+    """Put a candidate into a stage."""
+    trial = desk.rollout.trials[name]
+    trial.stage, trial.in_stage, trial.is_announced, trial.is_held_back = stage, 0.0, False, False
+    _follow_incumbents(desk)
+    fields = {"model": name, "version": trial.version, "performance": trial.record.performance(), "stage": stage}
+    return desk.emit(ModelStageChanged, desk.book.name, desk.cause, **fields, reason=reason, operator=operator)
+
+
+def panel_of(desk: Desk, question: str) -> Panel:
+    """Return who votes on a question, and who else is asked."""
+    book, trials, replaces = desk.book, trials_of(desk), desk.derived(_replaces)
+    holders = {
+        replaced: name for name, replaced in replaces.items() if _votes_on(book, name, trials[name].stage, question)
+    }
+    voters = tuple([holders.get(replaced, replaced) for replaced in book.analysts.models])
+    asked = [name for name in book.analysts.models if name != book.analysts.screen]
+    asked += [name for name in replaces if trials[name].stage != "stopped"]
+    return Panel(voters, tuple(asked), tuple([name for name in (*replaces, *replaces.values()) if name not in voters]))
+
+
+def _votes_on(book: Book, model: str, stage: Stage, question: str) -> bool:
+    if stage != "share":
+        return stage == "full"
+    return int.from_bytes(sha256(f"{model}/{question}".encode()).digest()[:4]) % 100 < book.rollout.share_pct
+
+
+def successor_of(book: Book, name: str, with_full_vote: Container[str]) -> str:
+    """Return the later candidate that votes in a candidate's place on every question, or an empty string."""
+    replaces = {each.model: each.replaces for each in book.rollout.candidates}
+    later = takewhile(lambda other: other != name, reversed(replaces))
+    return next((other for other in later if replaces[other] == replaces[name] and other in with_full_vote), "")
+
+
+def version_of(book: Book, name: str) -> str:
+    """Return what identifies a model: the digest of its file, or else its provider's name for it, or its kind."""
+    model = book.models.get(name)
+    if model is None:  # a program of the user's answers for it
+        return name
+    return model.file.sha256 if model.file else as_name(model.model_id or model.kind)
+
+
+def _steering(book: Book, name: str) -> object:
+    """Return the settings that a model's answers depend on, with those of the models that it calls."""
+    if (model := book.models.get(name)) is None:
+        return name
+    own = [getattr(model, field) for field in model.__struct_fields__ if field not in _OPERATIONAL]
+    return version_of(book, name), own, [_steering(book, each) for each in model.uses]
+
+
+def terms_of(book: Book, name: str) -> tuple[object, ...]:
+    """Return what a candidate's record depends on. If any of it changes, the record is void."""
+    replaced = next(each.replaces for each in book.rollout.candidates if each.model == name)
+    prompt = book.analysts.prompt, book.analysts.mask, book.features.bar_s
+    return _steering(book, name), replaced, prompt, book.rollout.horizon_min

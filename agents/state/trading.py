@@ -1,0 +1,562 @@
+"""What a desk remembers of prices, accounts, goals and orders, by the folder or module that writes it.
+
+A side is 1 (long) or -1 (short). Only positions have a sign; other quantities and sizes have none. Times are in ns.
+Arithmetic on decimals needs `money.CONTEXT`, which `step` provides.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Literal
+
+from msgspec import Struct, field
+
+from quorum.agents.common.authority import Authority
+from quorum.agents.common.frame import Row
+from quorum.agents.common.money import ZERO, add, divide, magnitude, subtract
+from quorum.agents.common.rates import converted
+from quorum.agents.common.seen import SeenFills
+from quorum.agents.common.snapshot import NEVER
+from quorum.schemas.events.control import TradeRequested
+from quorum.schemas.events.decisions import BreakerAction, Clamp, ConsensusReached, Route
+from quorum.schemas.events.execution import ExitKind, OrderRole
+from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
+
+# Written by `ingestion`
+
+
+class Candle(Struct, gc=False):
+    """A bar, or the part of one that is known so far. Its times are in s."""
+
+    start: int
+    end: int
+    open: float
+    high: float
+    low: float
+    close: float
+    volume: float
+
+    def of_shares(self, n: float) -> Candle:
+        """Return this bar for a unit of `n` shares."""
+        return Candle(self.start, self.end, self.open * n, self.high * n, self.low * n, self.close * n, self.volume / n)
+
+
+class Market(Struct):
+    """What is known of an instrument's prices."""
+
+    price: float = 0.0
+    price_before: float = 0.0
+    priced_at: int = 0
+    """When the last price occurred at its source."""
+    seen_at: int = 0
+    """When it was observed."""
+    bar_delay: int = 0
+    """How long after its end the bar with that price was observed; 0 if the price is a tick's."""
+    bars: int = 0
+    """Number of bars that have closed."""
+    closed_until: int = 0
+    """End of the last one, in s."""
+    forming: Candle | None = None
+    parts_until: int = 0
+    """End of the last shorter bar that has become a part of one, in s."""
+    source: int = 0
+    """What its bars are built from; see `ingestion.bars`."""
+    row: Row | None = None
+    """The last market event."""
+    quote: Row | None = None
+    """The last quote, however old."""
+    close: float = 0.0
+    """Of the last bar."""
+    close_before: float = 0.0
+    anchor: float = 0.0
+    """The close of every thirtieth bar. `anchor_before` is the one before, so it is 30 to 60 bars old."""
+    anchor_before: float = 0.0
+    atr: float = 0.0
+    """This and the other indicators down to `peak` are kept only if `Desk.measures_bars`."""
+    variance: float = 0.0
+    """Of the returns per bar. `usual_variance` is averaged over far more bars."""
+    usual_variance: float = 0.0
+    ema_fast: float = 0.0
+    ema_slow: float = 0.0
+    gain: float = 0.0
+    """The average rise, for the RSI. `loss` is the average fall."""
+    loss: float = 0.0
+    peak: float = 0.0
+    """The highest close."""
+    spread: float | None = None
+    """For a future: how much more the next contract cost when both last had a price at the same time."""
+    actions: dict[str, int] = {}
+    """Time of the last corporate action of each kind."""
+
+    @property
+    def move(self) -> float:
+        """The return of the last bar."""
+        return (self.close - self.close_before) / abs(self.close_before) if self.close_before else 0.0
+
+
+# Written by `accounts`
+
+
+class Balance(Struct, frozen=True, gc=False):
+    """The account in a foreign currency. It begins empty, and holds whatever is not exchanged."""
+
+    cash: Decimal = ZERO
+    earned: Decimal = ZERO
+    """Realized PnL less fees that stayed in this currency."""
+    booked: Decimal = ZERO
+    """The same in the book's currency, each amount at the rate of its time."""
+
+
+class Purchase(Struct, frozen=True, gc=False):
+    """The cash that was exchanged for an open position."""
+
+    cost: Decimal = ZERO
+    """In the quote currency."""
+    paid: Decimal = ZERO
+    """In the book's currency."""
+
+    def resized(self, cost: Decimal, rate: Decimal) -> tuple[Purchase, Decimal]:
+        """Return the purchase at a new cost, and what the rate has gained on the part that was sold."""
+        exchanged = converted(subtract(cost, self.cost), rate)
+        if magnitude(cost) >= magnitude(self.cost):
+            return Purchase(cost, add(self.paid, exchanged)), ZERO
+        paid = converted(cost, divide(self.paid, self.cost))
+        return Purchase(cost, paid), subtract(subtract(paid, self.paid), exchanged)
+
+
+class Accounts(Struct):
+    """The book's cash and totals, in its own currency."""
+
+    cash: Decimal
+    realised: Decimal = ZERO
+    fees: Decimal = ZERO
+    balances: dict[str, Balance] = {}
+    """By foreign currency."""
+    purchases: dict[str, Purchase] = {}
+    """By instrument, for the foreign positions that were bought with exchanged cash."""
+    fills: SeenFills = field(default_factory=SeenFills)
+    payments: SeenFills = field(default_factory=SeenFills)
+    mark_at: int = 0
+    """Time of the next equity mark; 0 before the first clock tick."""
+
+
+# Written by `breakers`
+
+
+Peaks = list[tuple[int, float]]
+"""The values that may still be the highest of a rolling window, each after its slot; see `breakers.windows`."""
+
+
+class Constraint(Struct, frozen=True):
+    """A restriction on one instrument or on the whole book. None holds back an exit or a stop."""
+
+    source: Literal["operator", "breaker", "calendar"]
+    action: BreakerAction
+    until: int = NEVER
+    last_breach: tuple[int, float] = 0, 0.0
+    """If a breaker's limit was broken again while it was open: until when that keeps it open, and the value."""
+
+
+class Breakers(Struct):
+    """What the breakers measure, and the constraints on the whole book. Equity is estimated in floats."""
+
+    equity: float
+    peak: float
+    day_start: float
+    day_end: int = 0
+    floor: float = 0.0
+    """Equity below which a breaker trips."""
+    recent_peaks: Peaks = []
+    """Of equity, in the last 24 hours."""
+    streaks: dict[str, int] = {}
+    """By breaker, the number of losing trades or of failed votes in a row."""
+    samples: dict[str, list[bool]] = {}
+    """By breaker, whether each of the latest orders, verdicts or votes has gone wrong."""
+    breaches: dict[str, float] = {}
+    """The breakers that trip at the end of this moment, each with its worst value."""
+    authority: Authority = field(default_factory=Authority)
+    constraints: dict[str, Constraint] = {}
+    catching_up_until: int = 0
+    """Until then, the journal has only what was observed during an outage."""
+    changed_limits: dict[str, float] = {}
+    """The limits that operators have changed, by name."""
+
+
+# Written by `goals`
+
+
+class Trigger(Struct, frozen=True, gc=False):
+    """Where a stop or a take-profit lies: at a price, or at a distance from its entry's first fill."""
+
+    price: Decimal | None = None
+    distance: Decimal | None = None
+    percent: Decimal | None = None
+    """Set if the distance is a share of that fill's price. `distance` is then what it is expected to be."""
+
+
+class Answers(Struct):
+    """How far the strategy has answered."""
+
+    saw: int = 0
+    """This field and the next two are those of its newest `TargetsStated`."""
+    bar_end: int = 0
+    epoch: int = 0
+    bar_seq: int = 0
+    """In a live book: the last journal entry that has closed a bar."""
+    overdue_at: int = NEVER
+    """While that has no answer: when the strategy counts as silent."""
+    votes_end_at: int = NEVER
+    """If the voters give the weights: when their last ones expire."""
+
+
+class Statement(Struct):
+    """A target as it was stated, with what it takes to size it."""
+
+    target: Target
+    cause: str
+    unit: Unit = "fraction"
+    scale: float = 1.0
+    tolerance_pct: float = 0.0
+    side: int = 0
+    """The side that it is about."""
+    is_spent: bool = False
+    """Whether the desk has given that side up since."""
+    vote: str = ""
+    """Id of the vote on weights that it comes from."""
+
+
+class Signal(Struct):
+    """What the strategy and the voters want of an instrument. All listings of a routed symbol share the first one's."""
+
+    stated: Statement | None = None
+    """The strategy's newest target, even if the vote or an operator overrules it."""
+    vote: ConsensusReached | None = None
+    vote_ends_at: int = 0
+    is_vote_followed: bool = False
+    """Whether that vote has been made a goal."""
+    spent_side: int = 0
+    """A side that has ended since that vote. Except in mode `advisory`, it waits for the next one."""
+
+
+class Schedule(Struct):
+    """The progress of an entry in the book's `execution.style`."""
+
+    began_at: int
+    price: Decimal
+    """The market's, at that time."""
+    max_notional: Decimal
+    """That of its first order. No later one gets more."""
+    step: int = 0
+    """The interval in which its last order was sent."""
+    has_crossed: bool = False
+
+
+LegKey = tuple[int, float, Decimal | None, Decimal | None]
+Author = Literal["strategy", "vote", "operator"]
+
+
+class SizedLeg(Struct):
+    """A leg of a target, with its size in units and its prices on ticks."""
+
+    side: int
+    size: float
+    limit: Decimal | None = None
+    trigger: Decimal | None = None
+    levels: Levels | None = None
+    quantity: Decimal = ZERO
+    """The whole position once the leg is reached."""
+    is_firm: bool = False
+    """Whether risk has approved it. Until then, each attempt sizes it at the prices of its moment."""
+    price: Decimal = ZERO
+    """At which it is expected to fill."""
+    stop: Trigger | None = None
+    take_profit: Trigger | None = None
+    clamps: tuple[Clamp, ...] = ()
+    """How the sizer has arrived at less than a full position."""
+    at_most: Decimal | None = None
+    """A bound on `quantity`, from an operator or from the book's `exits`."""
+    extra: float = 0.0
+    """For an add by the book's `exits`: its part of a full position. The strategy's `size` does not count it."""
+    has_filled: bool = False
+    schedule: Schedule | None = None
+
+    @property
+    def key(self) -> LegKey:
+        """What identifies it when its target is stated again."""
+        return self.side, self.size, self.limit, self.trigger
+
+
+class Goal(Struct):
+    """A sized target. It stands until the next target, whatever keeps the book from reaching it."""
+
+    target: Target | None = None
+    cause: str = ""
+    """Id of the event with that target."""
+    unit: Unit = "fraction"
+    side: int = 0
+    most: Decimal = ZERO
+    """Largest position to keep on that side. Whatever else is held is closed at the market."""
+    now: SizedLeg | None = None
+    """The least to hold. What is missing of it is entered at the market."""
+    adds: list[SizedLeg] = []
+    """Entries that wait for a price, smallest first. Only stop entries can be on the other side."""
+    reached: list[SizedLeg] = []
+    """Those that have filled. They wait again if a constraint closes the position."""
+    trims: list[SizedLeg] = []
+    """Exits that wait for a price, largest first."""
+    levels: Levels | None = None
+    """The latest that were stated for this side."""
+    new_levels: Levels | None = None
+    """Those that the open position has not been given yet."""
+    timed_side: int = 0
+    """The side that the target's time limit is for; 0 for whichever opens."""
+    sized_at: int = 0
+    """The journal entry after which its legs were last sized; 0 if they could not be."""
+    author: Author = "strategy"
+    lapses_at: int = NEVER
+    """When its entries are dropped, if they have not filled."""
+
+    @property
+    def request(self) -> str:
+        """Id of the operator's request that it comes from; empty for other authors."""
+        return self.cause if self.author == "operator" else ""
+
+    @property
+    def entries(self) -> list[SizedLeg]:
+        """`now` and `adds`, smallest first."""
+        return [self.now, *self.adds] if self.now else self.adds
+
+
+Why = Literal["stop", "take-profit", "time limit", "limit exit", "exit", "closed", "passed", "refused", "manual"]
+"""`exit`: by the book's `exits`. `closed`: by a constraint or from outside. `passed`: the price was beyond the entry's
+own stop or take-profit. `manual`: an operator has traded the instrument."""
+
+
+class ExitMemory(Struct):
+    """What one exit remembers of a position, by name. Splits and rolls restate its signed prices and quantities."""
+
+    prices: dict[str, Decimal] = {}
+    quantities: dict[str, Decimal] = {}
+    numbers: dict[str, bool | int | float | Decimal] = {}
+
+
+class Managed(Struct, kw_only=True):
+    """What the book's `exits` remember of a position. Prices are signed, as in `goals.moves`."""
+
+    side: int
+    opened_at: int
+    first_price: Decimal
+    added_at: Decimal
+    """Price of the last attempt to add, or of the first fill."""
+    atr: Decimal
+    """0 until it is measured. Moves that count in ATRs wait for that."""
+    opening: Decimal = ZERO
+    """Its quantity before the first add."""
+    largest: Decimal = ZERO
+    """Its largest quantity so far."""
+    taken_atr: float = 0.0
+    """Gain up to which profits have been taken."""
+    adds: int = 0
+    may_add: bool = True
+    memories: dict[str, ExitMemory] = {}
+    """By the exit's setting."""
+    exit_kind: ExitKind | None = None
+    """Of the last reduction that an exit has asked for, until there is a new target."""
+    reason: str = ""
+    """For that reduction, or for the last add."""
+
+
+class Trade(Struct):
+    """What a position remembers from its first fill on, across targets and rolls."""
+
+    side: int
+    opened_at: int
+    size: float = 0.0
+    """How much is held, in the unit of the targets."""
+    adds: int = 0
+    stated_stop: Decimal | None = None
+    widest_stop: Decimal | None = None
+    """The stop that the book's settings or trailing have set. No target can widen it."""
+    widest_kind: ExitKind = "rule_stop"
+    """What has last moved that."""
+    stop: Decimal | None = None
+    """The stop in force. It is wider than before only if risk has allowed that."""
+    stops: dict[str, Decimal] = {}
+    """By entry, for the adds that came with a nearer stop of their own."""
+    take_profit: Decimal | None = None
+    trail_pct: float = 0.0
+    ended_by: Literal[Why, "target"] | None = None
+    """What has begun to close it for good. No later target keeps it then."""
+    rolled: tuple[Decimal, Decimal] | None = None
+    """Between two futures contracts: its quantity and its average price."""
+    entry_offset: Decimal = ZERO
+    """What to add to the average price to count the gain in earlier contracts."""
+    managed: Managed | None = None
+
+
+class Ending(Struct, frozen=True):
+    """How the desk has last given up a side that the strategy wanted."""
+
+    seq: int = 0
+    side: int = 0
+    why: Why = "closed"
+    at: int = 0
+
+
+# Written by `risk`
+
+
+class Wait(Struct):
+    """Why an instrument's entries were held back at its last decision."""
+
+    cause: str
+    """That of the goal."""
+    reasons: dict[str, int] = {}
+    """Each with the number of closed bars from which it is logged again, if it lasts."""
+    for_exits_since: int = 0
+    """Since when they have waited for the room that other instruments' exits make; 0 if they do not."""
+
+
+class Permit(Struct, kw_only=True):
+    """A question about an entry, to a person or to the book's risk file, and its answer."""
+
+    id: str
+    leg: LegKey
+    quantity: Decimal
+    """The most that the answer allows."""
+    adds_to: Decimal
+    """The position that it was asked about."""
+    closes: Decimal = ZERO
+    """For a manual trade: the position on the other side."""
+    expires_at: int
+    proposal: str = ""
+    is_answered: bool = False
+    caps: tuple[EntryCap, ...] = ()
+    bars: int = 0
+    """Number of closed bars when it was asked. The risk file's refusal stands until the next one."""
+
+
+class Permits(Struct):
+    """An instrument's open questions."""
+
+    confirmations: list[Permit] = []
+    checks: list[Permit] = []
+    manual: tuple[TradeRequested, Permit] | None = None
+    """A manual trade that changes nothing until a person confirms it."""
+
+
+class Approvals(Struct):
+    """The number of entries that were approved on the present day, and when working ones are next checked."""
+
+    day_end: int = 0
+    count: int = 0
+    review_at: int = 0
+    checking: tuple[str, str] | None = None
+    """The instrument and the id of the one check that the risk file has. Each must see the entries before it."""
+
+
+# Written by `orders`
+
+
+class Terms(Struct, frozen=True, gc=False):
+    """An entry or an exit without its quantity. Orders with equal terms are interchangeable."""
+
+    role: OrderRole
+    side: int
+    limit: Decimal | None = None
+    trigger: Decimal | None = None
+    stop: Trigger | None = None
+    """A resting entry is placed again if its stop or its take-profit changes. One at the market is not."""
+    take_profit: Trigger | None = None
+
+    def is_entry(self, side: int, limit: Decimal | None, trigger: Decimal | None) -> bool:
+        """Return whether these are the terms of such an entry, whatever its levels."""
+        return (self.role, self.side, self.limit, self.trigger) == ("entry", side, limit, trigger)
+
+
+class Order(Struct, gc=False):
+    """An order that counts as working until the venue has ended it."""
+
+    id: str
+    terms: Terms
+    open: Decimal
+    seq: int
+    """The journal entry that has led to it."""
+    placed_at: int
+    protects: str = ""
+    """For a stop or a take-profit: the id of its entry."""
+    level: Trigger | None = None
+    expires_at: int = 0
+    is_accepted: bool = False
+    is_canceling: bool = False
+    has_filled: bool = False
+    market_price: float = 0.0
+    """For an entry or an exit: the last price when it was sent."""
+    is_post_only: bool = False
+
+    def expected_price(self) -> float:
+        """Return its trigger, else its limit, else the market's price; 0 for a level that is not a price yet."""
+        own = self.level.price if self.level else self.terms.trigger or self.terms.limit
+        return float(own) if own else self.market_price
+
+
+class Lot(Struct, gc=False):
+    """The part of a position that one entry has opened or may open. A venue protects each on its own."""
+
+    side: int
+    ordered: Decimal
+    size: float
+    """What `ordered` is in the unit of the targets."""
+    approval: str
+    stop: Trigger | None
+    """As it was approved. From the first fill on, it is a price that follows the trade. So is `take_profit`."""
+    take_profit: Trigger | None
+    held: Decimal = ZERO
+
+
+Refused = Literal[OrderRole, "move"]
+"""`move`: a stop or a take-profit that was to replace one which still works."""
+
+
+class Backoff(Struct, frozen=True):
+    """How often in a row the venue has ended orders of one kind unasked, and when the next may be sent."""
+
+    count: int
+    seq: int
+    """The journal entry of the last refusal."""
+    until: int
+
+
+class Orders(Struct):
+    """An instrument's orders and lots, each by id and oldest first."""
+
+    working: dict[str, Order] = {}
+    """Entries and exits."""
+    protective: dict[str, Order] = {}
+    """Stops and take-profits."""
+    lots: dict[str, Lot] = {}
+    ended: dict[str, tuple[Order, Lot | None]] = {}
+    """The latest orders that have ended unfilled, in case a fill is reported after that."""
+    backoffs: dict[Refused, Backoff] = {}
+
+    def has_sibling(self, ended: Order) -> bool:
+        """Return whether the lot of a stop or a take-profit that has ended has another one."""
+        return any(x.protects == ended.protects and x.terms.role == ended.terms.role for x in self.protective.values())
+
+
+# Passed from `orders` to `risk` within one decision
+
+
+class Missing(Struct, gc=False):
+    """An entry that a goal calls for, and that is not working."""
+
+    leg: SizedLeg
+    terms: Terms
+    quantity: Decimal
+    stop: Trigger | None
+    take_profit: Trigger | None
+    limit: Decimal | None = None
+    """The limit that the book's `execution.style` gives an entry at the market."""
+    routes: tuple[Route, ...] = ()
+    proposal: str = ""
+    """Id of its `TradeProposed`, once there is one."""

@@ -1,0 +1,255 @@
+"""How a journal becomes orders, from top to bottom.
+
+    market data  ─▶ see:     prices and bars ─▶ (the strategy, outside the desk) ─▶ targets
+    other inputs ─▶ record:  targets become goals, verdicts votes, fills positions, and commands constraints
+    a clock tick ─▶ decide:  consensus ─▶ breakers ─▶ goals ─▶ exits and stops ─▶ risk ─▶ entries
+
+Inputs only change the state, and note which instruments they concern. A clock tick ends their moment, and only then
+are orders placed and canceled. So the order of the inputs within a moment makes no difference, and after an outage
+the book trades once, towards its newest goals. `desk.due` says when the host must journal the next tick.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import getcontext, setcontext
+from math import inf
+
+from quorum.agents import accounts
+from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable
+from quorum.agents.commands import manual_trades
+from quorum.agents.common.bars import BAR_POLL_NS
+from quorum.agents.common.frame import Row, row_of
+from quorum.agents.common.money import CONTEXT
+from quorum.agents.common.rejections import NO_LONGER_FITS
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.consensus import voting
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import adoption, authors, exits, levels, progress
+from quorum.agents.goals.rolls import roll
+from quorum.agents.ingestion.late_bars import are_bars_due
+from quorum.agents.ingestion.prices import record_row
+from quorum.agents.memory import lessons
+from quorum.agents.orders import requests
+from quorum.agents.orders.protection import reconcile_protection
+from quorum.agents.orders.reconciliation import reconcile_entries, reconcile_exits
+from quorum.agents.record import record, record_stages, record_votes
+from quorum.agents.risk import decisions, entries, permits, reviews, routing
+from quorum.agents.rollout import rounds
+from quorum.agents.state.trading import Candle, Missing
+from quorum.schemas.base import Event
+from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.control import (
+    ClockTicked,
+)
+from quorum.schemas.events.market import MARKET_EVENTS
+
+
+def see(desk: Desk, row: Row) -> Sequence[Candle]:
+    """Apply the next journal entry, which is market data, and return the bars that it closes.
+
+    Most prices call for no decision. They stay in floats, and cause no event.
+    """
+    holding, observed_at = desk.listed[row[1]], row[4]
+    market = holding.market
+    price_before, close_before = market.price, market.close
+    desk.seq = desk.priced_seq = desk.seq + 1
+    if observed_at > desk.now:
+        if desk.watches_losses:
+            losses.note_peak(desk, observed_at)
+        desk.now = observed_at
+    closed = record_row(desk, holding, row)
+    if desk.watches_losses:
+        losses.follow_price(desk, holding, price_before)
+    if desk.watches_prices:
+        markets.measure_row(desk, holding, row, close_before)
+    if desk.has_voters:
+        voting.follow_row(desk, holding, row, closed)
+    if desk.awaits_answers and closed:
+        strategy.expect_answer(desk)
+    if market.bars >= holding.wake_bar or not holding.quiet_from <= market.price <= holding.quiet_to:
+        desk.touch(holding)
+        desk.touch(holding.trading)
+    return closed
+
+
+def step(desk: Desk, event: Event) -> list[Event]:
+    """Apply a journal entry, and return the events that follow from it. One that was delivered before is ignored.
+
+    Raises StoppedError if that fails. The state is then unusable, so the host must stop the book, not skip the entry.
+    """
+    hosts_context, desk.events, desk.closed = getcontext(), [], ()
+    setcontext(CONTEXT)  # no decimal setting of the host program may change a cent
+    try:
+        if type(event) in MARKET_EVENTS:
+            desk.seq = event.seq - 1
+            desk.closed = see(desk, row_of(event, desk.holdings[event.key].index))
+        elif type(event) is ClockTicked:
+            begin(desk, event)
+            decide(desk)
+            desk.due = desk.now if desk.changed else next_deadline(desk)
+        else:
+            begin(desk, event)
+            if desk.seen.add(event):
+                record(desk, event)
+            if desk.due > desk.now:
+                desk.due = next_deadline(desk)
+    except Exception as error:
+        problem = f"{type(error).__name__}: {error}"
+        raise StoppedError("desk", f"{type(event).__name__} {event.id}", event.seq, problem) from error
+    finally:
+        setcontext(hosts_context)
+    return desk.events
+
+
+def begin(desk: Desk, entry: Event) -> None:
+    """Move the desk to a journal entry other than market data."""
+    desk.seq, desk.cause = entry.seq, entry.id
+    if entry.observed_at > desk.now:
+        if desk.watches_losses:
+            losses.note_peak(desk, entry.observed_at)
+        desk.now = entry.observed_at
+
+
+# Deciding
+
+
+def decide(desk: Desk) -> None:
+    """Bring the orders of every instrument that has changed into line with its goal and the limits."""
+    # 1. The voters are asked and measured, and their deadlines pass.
+    if desk.has_voters:
+        record_stages(desk, rounds.close_due(desk))
+        record_votes(desk, voting.pass_time(desk))
+
+    # 2. Once all bars of the moment are in, time passes and the breakers judge the book.
+    desk.bars_due_at = desk.now + BAR_POLL_NS if are_bars_due(desk, desk.holdings) else 0
+    if not desk.bars_due_at:
+        desk.ring_timers()
+        judge_book(desk)
+    if desk.now >= desk.answers.overdue_at:
+        strategy.give_up_waiting(desk)
+
+    # 3. Each instrument gets its exits and stops, and loses the orders that it no longer wants.
+    desk.touch_postponed()
+    missing: dict[Holding, list[Missing]] = {}
+    while desk.changed:  # more than once only after a roll, a halt, or the choice of another venue
+        for holding in map(desk.holdings.__getitem__, sorted(desk.changed)):
+            advance(desk, holding)
+            del desk.changed[holding.name]
+            missing[holding] = reconcile(desk, holding)
+    for holding in () if desk.bars_due_at else reviews.oversized(desk):
+        requests.cancel_entries(desk, holding, NO_LONGER_FITS)
+        missing[holding] = []
+
+    # 4. The entries that are missing share the room under the limits. Those of a portfolio wait for each other's votes.
+    if desk.postponed and desk.book.has_portfolio:
+        desk.postponed |= {holding.name: None for holding, own in missing.items() if own}
+    elif any(missing.values()):
+        for holding, entry, approval in entries.judge(desk, missing):
+            requests.place_entry(desk, holding, entry, approval)
+    permits.drop_unused_check(desk)
+
+
+def is_current(desk: Desk) -> bool:
+    """Return whether the goals are up to date: no backlog, no missing bar, and no answer that the strategy owes."""
+    return desk.now >= desk.breakers.catching_up_until and not desk.bars_due_at and desk.answers.overdue_at == NEVER
+
+
+def judge_book(desk: Desk) -> None:
+    """Mark equity and review closed trades if that is due, and trip and reset the breakers on the whole book."""
+    if desk.now >= desk.accounts.mark_at:
+        accounts.mark_equity(desk)
+        if "invariant" not in desk.breakers.constraints and (problem := faults.unbalanced(desk)):
+            board.halt(desk, desk.book.name, problem)
+    if desk.now >= desk.memory.lessons.due:
+        lessons.pass_time(desk)
+    if desk.breakers.breaches:
+        board.trip_breached(desk)
+    if desk.watches_losses:
+        losses.check_equity(desk)  # before the resets, or yesterday's loss would trip its breaker again
+    if desk.breakers.constraints:
+        board.reset_expired(desk)
+        if desk.watches_losses:
+            losses.check_equity(desk)  # a loss may have outlasted its cooldown
+
+
+def advance(desk: Desk, holding: Holding) -> None:
+    """Let time, prices and the vote act on an instrument's constraints and on its goal."""
+    holding.quiet_from, holding.quiet_to, holding.wake_bar = -inf, inf, NEVER
+    constrain(desk, holding)
+    progress.pass_time(desk, holding)
+    if holding.goal.author == "operator":
+        manual_trades.end_if_done(desk, holding)
+    if desk.has_voters:
+        authors.follow_vote(desk, holding)
+    if desk.exits and is_current(desk):
+        exits.follow(desk, holding)
+    if holding.goal.unit == "weight":
+        adoption.size_late_reduction(desk, holding)
+    if holding.permits.confirmations or holding.permits.checks or holding.permits.manual:
+        permits.pass_time(desk, holding)
+
+
+def constrain(desk: Desk, holding: Holding) -> None:
+    """Follow an instrument's timetable, and trip and reset its own breakers."""
+    if before := desk.predecessors.get(holding.name):  # it hands on its goal first, whichever name sorts first
+        timetable.follow_timetable(desk, before)
+        roll(desk, before)
+    timetable.follow_timetable(desk, holding)
+    if holding.doubted_fills and (problem := faults.implausible_fill(holding)):
+        board.halt(desk, holding.name, problem)
+    if limit_s := desk.book.breakers.max_data_gap_s:
+        markets.measure_silence(desk, holding, limit_s)
+    if holding.breaches:
+        board.trip_breached(desk, holding)
+    if holding.constraints:
+        board.reset_expired(desk, holding)
+        if timetable.is_gone(holding):
+            progress.give_up_all(desk, holding, "closed")
+        roll(desk, holding)
+
+
+def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
+    """Place and cancel all that needs no room under the limits. Return the entries that an instrument lacks.
+
+    While the goals may be out of date, the book only cancels, protects, and closes what it must.
+    """
+    may_trade, trade = is_current(desk), holding.trade
+    if may_trade:
+        move_stop(desk, holding)
+    else:
+        desk.postponed[holding.name] = None
+        if desk.now < desk.breakers.catching_up_until:
+            desk.wake(desk.breakers.catching_up_until, holding)
+    if may_trade or holding.goal.request or desk.constrained(holding, "close") or (trade and trade.ended_by):
+        for terms, quantity in reconcile_exits(desk, holding).items():
+            requests.place_exit(desk, holding, terms, decisions.approve_exit(desk, holding, terms, quantity))
+    missing = reconcile_entries(desk, holding)
+    reconcile_protection(desk, holding)
+    if not missing and holding.name not in desk.postponed:
+        holding.wait = None
+    if not (missing and may_trade):
+        return []
+    return routing.route(desk, holding, missing) if len(holding.listings) > 1 else missing
+
+
+def move_stop(desk: Desk, holding: Holding) -> None:
+    """Follow the goal's levels. A nearer stop applies at once, and a wider one if risk allows it."""
+    trade = holding.trade
+    if trade is None or trade.ended_by or trade.side != holding.goal.side:
+        return
+    stop = levels.wanted_stop(desk, holding, trade)
+    if stop == trade.stop:
+        return
+    if levels.tightest(trade.side, trade.stop, stop) == stop or reviews.allows_wider_stop(desk, holding, trade, stop):
+        levels.move_stop(trade, stop)
+    else:
+        levels.keep_stop(trade)
+
+
+def next_deadline(desk: Desk) -> int:
+    """Return when time alone calls for the next decision."""
+    due = desk.bars_due_at or min(desk.timers[0][0], desk.memory.lessons.due)
+    if desk.has_voters:
+        due = min(due, desk.voting.due, desk.rollout.due)
+    return max(min(due, desk.answers.overdue_at), desk.now)

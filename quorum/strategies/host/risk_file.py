@@ -1,0 +1,126 @@
+"""Runs the risk checks and breakers in the file that `risk.code` names. They can only reduce or prevent entries.
+
+Breakers are checked after fills, before entries and at equity marks. A function that fails halts the book's entries.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from decimal import localcontext
+from math import ceil, isfinite
+from typing import Any, TypeVar
+
+from quorum.agents.common.calendar import weekday_of
+from quorum.agents.common.money import CONTEXT, exact
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.agents.series.checks import Account, Cap, Entry, Halt, checks_in
+from quorum.agents.series.loading import printable
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.control import BookResumed, ClockTicked
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked, HaltRequested
+from quorum.schemas.zones import DAY_S, HOUR_S
+from quorum.strategies.host.wants import MAX_MINUTES, AnswerError
+
+MAX_CHECKS = 32
+"""Maximum number of functions in a risk file, so that an approval can list all their cuts."""
+E = TypeVar("E", bound=Event)
+
+
+class RiskFile:
+    """A book's own checks and breakers."""
+
+    def __init__(self, desk: Desk, code: Code, defined: Mapping[str, object]) -> None:
+        """Take what the file defines. Raises BookError if it has nothing to check."""
+        self._desk, self._functions = desk, checks_in(defined)
+        if not 1 <= len(self._functions) <= MAX_CHECKS:
+            raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
+        self.peak = self.day_start = float(desk.equity())
+        self.day_end = 0
+        self.halted: dict[str, int] = {}
+        """Breakers that have tripped, each with the time from which it is checked again."""
+
+    def follow(self, entry: Event, events: Sequence[Event]) -> Iterator[Event]:
+        """Yield the answers to a journal entry and to the desk's events. Raises whatever a function raises."""
+        if type(entry) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
+            self.halted.clear()
+            self.peak = self.day_start = float(self._desk.equity())
+        if type(entry) is ClockTicked and self._desk.now >= self.day_end and not self._desk.bars_due_at:
+            yield from self._call_breakers(self.day_end - NS_PER_S) if self.day_end else ()  # with the day's last bar
+            self.day_end, self.day_start = self._desk.day_end(), float(self._desk.equity())
+        if any(type(each) in (EquityMarked, PositionChanged, CheckRequested) for each in events):
+            yield from self._call_breakers(self._desk.now)
+        yield from (self._check(each) for each in events if isinstance(each, CheckRequested))
+
+    def _named(self, role: str) -> list[tuple[str, Callable[..., object]]]:
+        return [(printable(each.function.__name__), each.function) for each in self._functions if each.role == role]
+
+    def _account(self, now: int) -> Account:
+        """Return the account, and note its peak."""
+        desk, time = self._desk, now // NS_PER_S
+        with localcontext(CONTEXT):
+            equity, cash = float(desk.equity()), float(desk.cash())
+            positions = {
+                name: float((x.reach(1) - x.reach(-1)) * abs(desk.unit(x, exact(x.market.price))))
+                for name, x in sorted(desk.holdings.items())
+                if (x.market.price and x.instrument.is_member(desk.now)) or name in desk.active  # never a future member
+            }
+        self.peak, day_start = max(self.peak, equity), self.day_start if now < self.day_end else equity
+        clock = float(time), time % DAY_S / HOUR_S, weekday_of(time // DAY_S)
+        return Account(equity, cash, positions, self.peak, day_start, *clock)
+
+    def _check(self, request: CheckRequested) -> EntryChecked:
+        entry = Entry(request.key, float(SIGN[request.side]), request.price, request.notional, request.stop_price)
+        account, caps = self._account(self._desk.now), []
+        for name, function in self._named("risk_check"):
+            if cap := _cap(function(entry, _copy(account))):
+                caps.append(EntryCap(check=name, notional=float(max(cap.notional, 0)), reason=printable(cap.reason)))
+        return self._answer(EntryChecked, request.id, request.key, request=request.id, caps=tuple(caps))
+
+    def _call_breakers(self, now: int) -> Iterator[HaltRequested]:
+        """Call the breakers as of `now`. A halt for the rest of a day that is over trips nothing."""
+        desk, account = self._desk, self._account(now)
+        for name, function in self._named("breaker"):
+            if now >= self.halted.get(name, 0) and (halt := _halt(function(_copy(account)))):
+                until = now + ceil(halt.minutes * NS_PER_MIN) if halt.minutes else NEVER
+                if now == desk.now or until >= desk.now + NS_PER_S:
+                    self.halted[name], reason = until, printable(f"{name}: {halt.reason}")
+                    yield self._answer(
+                        HaltRequested, name, desk.book.name, reason=reason, until=0 if until == NEVER else until
+                    )
+
+    def _answer(self, kind: type[E], about: str, key: str, **fields: Any) -> E:
+        book, now = self._desk.book.name, self._desk.now
+        id = derived_id(about, f"{book}/risk file", self._desk.seq)
+        return kind(id=id, key=key, book=book, occurred_at=now, observed_at=now, **fields)
+
+
+def _copy(account: Account) -> Account:
+    """Return an account that a function may change without misleading the next."""
+    return account._replace(positions=defaultdict(float, account.positions))
+
+
+def _cap(answer: object) -> Cap | None:
+    """Return a risk check's answer. Raises AnswerError if it is invalid."""
+    match answer:
+        case None:
+            return None
+        case Cap(int() | float() as notional, str()) if isfinite(notional):
+            return answer
+    raise AnswerError(f"it returned {answer!r:.100}; return None, or Cap(notional, reason) with a finite number")
+
+
+def _halt(answer: object) -> Halt | None:
+    """Return a breaker's answer. Raises AnswerError if it is invalid."""
+    match answer:
+        case None:
+            return None
+        case Halt(str(), minutes) if minutes is None or 0 < minutes <= MAX_MINUTES:
+            return answer
+    raise AnswerError(f"it returned {answer!r:.100}; return None, or Halt(reason, minutes) with minutes above 0")

@@ -10,24 +10,19 @@ from itertools import islice
 import msgspec
 
 from quorum.agents.common.money import plain, total
-from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
-from quorum.agents.running import RunningBook, bars_needed_by, locked_in, positions_in
-from quorum.agents.series.warmup import is_warm
+from quorum.agents.running import RunningBook, locked_in, positions_in
 from quorum.replay.code_version import Software, this_software
-from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
+from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.control import Command
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
-from quorum.strategies.runtime import UntrustedError, live
 from quorum.streams.desk.progress import processed
 
 COMPRESSION = 1
@@ -65,23 +60,22 @@ def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bo
     if isinstance(request, ActionApplied):
         followed = (each.cause for each in entries if isinstance(each, OtherHoldingChanged))
         return request.action != "dividend" and request.id not in followed
-    working = desk.view.orders.working
+    if (holding := desk.holdings.get(request.instrument)) is None:
+        return False
+    working = holding.orders.working | holding.orders.protective
     if isinstance(request, CancelRequested):
         return request.order in working
-    return request.id in working and working[request.id].status == "requested"
+    order = working.get(request.id)
+    return order is not None and not (order.is_accepted or order.has_filled)
 
 
 class BookHost:
     """Runs one book on this worker. After the first failure, the book processes no more entries."""
 
-    def __init__(self, name: str, book: Book | None = None, named: Sequence[Code] = ()) -> None:
-        """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings.
-
-        The files of `book` and those in `named` come from the user, so they run without being trusted.
-        """
+    def __init__(self, name: str, book: Book | None = None) -> None:
+        """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings."""
         self.name = name
-        self._runtime = live((*named, *(book.code if book else ())))
-        self.running = RunningBook(name, book, self._runtime)
+        self.running = RunningBook(name, book)
         self.software = this_software()
         """Software that produced the state."""
         self.seq = 0
@@ -96,10 +90,6 @@ class BookHost:
         self.unanswered: list[Repeatable] = []
         """Requests of which the executor may have no copy."""
         self.failure: ProcessingFailed | None = None
-        self.untrusted: Code | None = None
-        """The file for which the book has stopped. A new host can continue once it is trusted."""
-        self._estimate: tuple[int, int] | None = None
-        """Number of bars seen, and the number that the book's own rule still needed then."""
 
     def feed(self, entries: Sequence[Event]) -> list[Event]:
         """Process entries in order, skipping those already processed, and return the resulting events.
@@ -114,11 +104,11 @@ class BookHost:
             return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
         emitted: list[Event] = []
         try:
-            self._feed(new, emitted)
+            for entry in new:
+                emitted += self.running.process(entry)
+                self.seq, self.now = entry.seq, entry.observed_at
         except StoppedError as error:
             emitted.append(self.stop(error, new[-1].observed_at))
-        except UntrustedError as error:
-            emitted.append(self.await_trust(error.code, self.seq + 1, new[-1].observed_at))
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
             reason = f"{type(error).__name__}: {error}"
             emitted.append(self.stop(StoppedError("desk", new[0].id, self.seq + 1, reason), new[-1].observed_at))
@@ -132,26 +122,10 @@ class BookHost:
                 self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
         return emitted
 
-    def _feed(self, entries: Sequence[Event], emitted: list[Event]) -> None:
-        lo = 0
-        while lo < len(entries):
-            hi = self.running.run_end(entries, lo)
-            emitted.extend(self.running.process(entries[lo:hi]))
-            self.seq, self.now = entries[hi - 1].seq, entries[hi - 1].observed_at
-            if isinstance(entries[lo], Command):
-                self._estimate = None
-            lo = hi
-
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
         self.failure = failure_of(self.name, error, now)
         return self.failure
-
-    def await_trust(self, code: Code, seq: int, now: int) -> ProcessingFailed:
-        """Stop the book before entry `seq` because a file is not trusted, and return the event that says what to do."""
-        self.untrusted = code
-        reason = f"{UntrustedError(code)}. If you no longer have it: `quorum books show {self.name} --code FOLDER`"
-        return self.stop(StoppedError("trust", f"{code.sha256[:8]}/{seq}", seq, reason), now)
 
     def switch_software(self) -> list[SoftwareChanged]:
         """Switch the book to the running software and return the events that record this for audits."""
@@ -190,23 +164,18 @@ class BookHost:
         return derived_event(StateSaved, self.name, "desk-state", self.seq, book=self.name, at=self.now, **fields)
 
     def restore(self, saved: StateSaved) -> bool:
-        """Restore a saved state. Return False and change nothing if it is damaged or this software cannot read it.
-
-        A state whose code is not trusted stops the book. It is intact, so no older one may take its place.
-        """
+        """Restore a saved state. Return False and change nothing if it is damaged, or unreadable to this software."""
         if saved.book != self.name or sha256(saved.state).hexdigest() != saved.state_sha256:
             return False
-        running = RunningBook(self.name, runtime=self._runtime)
+        running = RunningBook(self.name)
         try:
             state = msgspec.msgpack.decode(zlib.decompress(saved.state), type=HostState)
             running.restore(state.book)
             if running.desk is None:  # saved by a version that could not read the settings
                 return False
-        except UntrustedError as error:
-            self.await_trust(error.code, saved.seq + 1, saved.observed_at)
         except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
             return False
-        self.running, self.software, self._estimate = running, state.software, None
+        self.running, self.software = running, state.software
         self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs
         self.seq, self.now, self.unanswered = saved.seq, saved.observed_at, state.unanswered
         return True
@@ -216,8 +185,8 @@ class BookHost:
 
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
-        needed, desk = self.bars_needed, self.running.desk
-        held = positions_in(desk) if desk else {}
+        desk = self.running.desk
+        held, listed = (positions_in(desk), desk.listed) if desk else ({}, [])
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
             self.name,
@@ -226,21 +195,19 @@ class BookHost:
             due=self.running.due,
             orders=self.orders,
             requests=self.requests,
-            bars_needed=needed,
-            warm_at=self.warm_at(needed),
             gross_quantity=plain(total(each.copy_abs() for each in held.values())),
             positions=held if len(held) <= MOST_NAMED else None,
-            working_orders=len(desk.view.orders.working) if desk else 0,
-            manual=tuple(desk.view.strategy.manual)[:MOST_NAMED] if desk else (),
+            working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
+            manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
             locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this book has emitted the same events as the desk that reported some progress.
 
-        Estimates are left out, because they depend on when they were made. So is the state, which may be absent.
+        The state is left out, because it may be absent.
         """
-        ignored = "bars_needed", "warm_at", "gross_quantity", "positions", "working_orders", "manual", "locked"
+        ignored = "gross_quantity", "positions", "working_orders", "manual", "locked"
         own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
         return own == published
 
@@ -252,28 +219,3 @@ class BookHost:
             " saves its state, then start this one"
         )
         return StoppedError("software", published.id, published.seq + 1, reason)  # an earlier one counts as overcome
-
-    @property
-    def bars_needed(self) -> int:
-        """Return how many bars must close before the book's rule can decide."""
-        desk = self.running.desk
-        if desk is None or (runner := desk.strategy.runner) is None:
-            return 0 if desk is None else bars_needed_by(desk, self.now)
-        if desk.strategy.state.rule.has_failed or is_warm(runner.graph, runner.rewind()[0]):
-            return 0
-        seen = int(desk.market.state.rows[:, BARS].min())
-        then, needed = self._estimate or (seen, 0)
-        if 2 * (seen - then) >= needed:  # an estimate is costly, so it is counted down to half
-            then, needed = self._estimate = seen, bars_needed_by(desk, self.now)
-        return needed - (seen - then)
-
-    def warm_at(self, needed: int) -> int:
-        """Return the time in ns at which `needed` more bars will have closed; 0 if none are needed.
-
-        Assumes that a bar closes in every interval.
-        """
-        desk = self.running.desk
-        if desk is None or not needed or not self.now:
-            return 0
-        bar_ns = desk.book.features.bar_s * NS_PER_S
-        return (self.now // bar_ns + needed) * bar_ns

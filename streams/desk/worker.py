@@ -13,13 +13,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
 
 from msgspec.structs import replace
 
-from quorum.connectors.files.trust import may_run_live
 from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -92,8 +90,7 @@ class DeskPartition:
                 continue
             if not by_book and record.entries() is None:
                 self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
-            has_new_trust = any(host.untrusted and may_run_live(host.untrusted) for host in self.hosts.values())
-            if self.offset is None or has_new_trust or self._has_gaps(by_book):
+            if self.offset is None or self._has_gaps(by_book):
                 self._report(sent)
                 self._catch_up(record.offset)
             self._apply(last, by_book)
@@ -110,7 +107,7 @@ class DeskPartition:
         self.offset = offset + 1
         self._resume_at |= dict.fromkeys(by_book, offset + 1)
         for name, host in self.hosts.items():
-            if host.seq > before.get(name, 0) and not host.untrusted:  # it will repeat the whole record
+            if host.seq > before.get(name, 0):
                 self._progress[name] = host.processed()
         self._forget_retired()
 
@@ -206,13 +203,6 @@ class DeskPartition:
             del published[differing]
         self._resume_at = dict.fromkeys(self.hosts, offset)
         self._meter.caught_up(self.hosts.values())
-        for name, host in self.hosts.items():
-            if host.untrusted:  # a failure before the published progress would count as overcome
-                seq = max(host.seq, published[name].seq if name in published else 0) + 1
-                self._publisher.send(host.await_trust(host.untrusted, seq, time.time_ns()))
-            elif needed := host.bars_needed:
-                until = datetime.fromtimestamp(host.warm_at(needed) // NS_PER_S, UTC).isoformat()
-                log.info("needs more bars before it trades", extra={"book": name, "bars": needed, "until": until})
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
 
     def _replay(
@@ -243,7 +233,6 @@ class DeskPartition:
             self._feed({name: entries for name, entries in by_book.items() if name in self.hosts}, silent)
             self._publisher.poll()
             records += 1
-            silent = {name for name in silent if not self.hosts[name].untrusted}
             for name in [name for name in silent if self.hosts[name].seq >= published[name].seq]:
                 if not self.hosts[name].agrees_with(published[name]):
                     return name

@@ -20,7 +20,6 @@ from operator import attrgetter
 from typing import cast
 
 from quorum.agents.common.snapshot import NEVER
-from quorum.connectors.files.trust import may_run_live
 from quorum.replay.code_version import Software, this_software
 from quorum.runtime.thread_priority import urgent
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
@@ -109,9 +108,7 @@ class Trading:
             self.position = decided[-1][0].position if decided else self.position
             if len(decided) < len(rows) or desk.failure:
                 break
-        if desk.untrusted:
-            desk.await_trust(desk.untrusted, published.seq + 1, now)
-        elif desk.processed().id != published.id:
+        if desk.processed().id != published.id:
             desk.stop(desk.takeover_error(published), now)
 
     def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
@@ -181,8 +178,6 @@ class Host(Part):
                     self.inbox.wake.clear()
                     with urgent():
                         self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
-                    if (code := self.trading.desk.untrusted) and may_run_live(code):
-                        self._resume_trading()
             self.turn(is_last=True)
         finally:
             self._inputs.close()

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.skipping import horizon, skip
 from quorum.agents.state.trading import Candle
 from quorum.agents.step import see, step
 from quorum.archive.reader.event_reader import RANKS
@@ -36,6 +37,8 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import Log
 
 ROWS_AT_ONCE = 4_096
+FEWEST_SKIPPED = 16
+"""Number of ticks from which it is cheaper to skip them together than to take each."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}
 """Order of events with equal `observed_at`, by type."""
 TARGETS_RANK = RANKS["bars"]
@@ -121,9 +124,7 @@ class Engine:
         for frame in frames:
             self.desk.series = frame.series
             self._start(frame.observed_at.item(0))
-            for lo in range(0, len(frame), ROWS_AT_ONCE):
-                if not self.stop:
-                    self._run_rows(frame, lo, min(lo + ROWS_AT_ONCE, len(frame)))
+            self._run_frame(frame)
             yield frame
             if self.stop:
                 self.is_partial = True
@@ -137,6 +138,25 @@ class Engine:
             first = min(first, self._pending[0][0]) if self._pending else first
             self._horizon = NEVER if self.pacer is None else first
             self._tick(first)
+
+    def _run_frame(self, frame: Frame) -> None:
+        """Take turns between single rows and skipping. The less there is to skip, the less often it is tried."""
+        lo, count = 0, 1
+        while lo < len(frame) and not self.stop:
+            hi = min(lo + count, len(frame))
+            self._run_rows(frame, lo, hi)
+            lo = self._skip(frame, hi)
+            count = 2 if lo - hi >= FEWEST_SKIPPED else min(2 * count, ROWS_AT_ONCE)
+
+    def _skip(self, frame: Frame, lo: int) -> int:
+        """Pass over the ticks that concern neither the desk nor the venue, and return the next row."""
+        if self._closed or self.stop or (hi := horizon(self.desk, frame, lo, self._due)) < lo + FEWEST_SKIPPED:
+            return lo
+        if (hi := self.exchange.next_touch(frame, lo, hi)) > lo:
+            hi = skip(self.desk, frame, lo, hi)
+            self.exchange.absorb(frame, lo, hi)
+            self.rows += hi - lo
+        return hi
 
     def _run_rows(self, frame: Frame, lo: int, hi: int) -> None:
         """Journal rows [lo, hi), and before each whatever comes first. The exchange sees a row before the desk does."""

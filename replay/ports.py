@@ -62,6 +62,9 @@ class Exchange(Protocol):
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Cancel an order and return the resulting events."""
 
+    def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
+        """Return the first row in [lo, hi) that may affect a working order, or `hi`."""
+
     def absorb(self, frame: Frame, lo: int, hi: int) -> None:
         """Process the rows [lo, hi), which affect no order."""
 

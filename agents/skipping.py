@@ -1,0 +1,138 @@
+"""Passes over ticks on which nothing can happen, many at once. The state is the same as if `see` had taken each.
+
+For each instrument, `quiet_of` says within which prices and until which time that is so. `skip` finds the first tick
+outside, and adds the others up with numpy.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from quorum.agents.breakers import losses
+from quorum.agents.breakers.windows import SLOTS, remember
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+
+MOST_ROWS = 16_384
+
+
+class Quiet(NamedTuple):
+    """The prices, and the times at the source, of an instrument's ticks that close no bar and call for no decision."""
+
+    low: float = inf
+    high: float = -inf
+    since: int = 0
+    until: int = 0
+
+
+def quiet_of(desk: Desk, holding: Holding) -> Quiet:
+    """Return which of an instrument's next ticks may be skipped. None may if another instrument depends on them."""
+    market, since = holding.market, holding.market.priced_at
+    predictions = desk.voting.outcomes.of.get(holding.name)
+    is_read = (
+        holding.index in desk.rates.converted_by or holding.instrument.roll_to or holding.name in desk.predecessors
+    )
+    if is_read or market.bars >= holding.wake_bar or (predictions and predictions.open[-1].awaits):
+        return Quiet()
+    if market.source == FROM_BARS:
+        until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S
+    elif market.source >= FROM_QUOTES and market.forming:
+        until = min(market.forming.end * NS_PER_S, holding.calendar.closes_at(since) if holding.calendar else NEVER)
+    else:
+        return Quiet()
+    since = max(since, predictions.open[-1].made_at) if predictions else since
+    quiet = Quiet(holding.quiet_from, holding.quiet_to, since, until)
+    return _within_move(desk, holding, quiet, percent) if (percent := desk.book.breakers.max_move_pct) else quiet
+
+
+def _within_move(desk: Desk, holding: Holding, quiet: Quiet, percent: float) -> Quiet:
+    """Narrow it to the window's present slot, and to prices between which no move is fast."""
+    market, slot_ns = holding.market, desk.book.breakers.move_window_min * NS_PER_MIN // SLOTS
+    if not holding.highs or market.priced_at > market.seen_at:
+        return Quiet()
+    top, bottom = holding.highs[0][1], -holding.lows[0][1]
+    slack = (bottom * (1.0 + percent / 100) - top) / (3.0 + percent / 100)
+    if slack <= 0.0:
+        return Quiet()
+    until = min(quiet.until, (market.priced_at // slot_ns + 1) * slot_ns)
+    return Quiet(max(quiet.low, bottom - slack), min(quiet.high, top + slack), quiet.since, until)
+
+
+def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
+    """Return the end of the rows from `lo` on that are worth a look: those before `until`, and within this bar."""
+    ends = ((desk.now // step + 1) * step for step in (desk.bar_s * NS_PER_S, losses.SLOT_NS))
+    return lo + int(frame.observed_at[lo : lo + MOST_ROWS].searchsorted(min(until, desk.due, *ends)))
+
+
+def skip(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
+    """Apply the quiet ticks from row `lo` on, and return the first row that is not one. `horizon` bounds `hi`."""
+    if desk.live_bar[0]:
+        return lo
+    kind, instrument, _, occurred_at, observed_at, values = (column[lo:hi] for column in frame.columns)
+    prices, gains = np.where(kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0]), np.zeros(hi - lo)
+    is_loud = kind == BAR
+    if most_bps := desk.book.breakers.max_spread_bps:
+        is_loud |= (kind == QUOTE) & (10_001.0 * (values[:, 1] - values[:, 0]) > most_bps * abs(prices))
+    rows_of = {desk.listed[k]: (instrument == k).nonzero()[0] for k in np.bincount(instrument).nonzero()[0].tolist()}
+    for holding, rows in rows_of.items():
+        (low, high, since, until), own, at = quiet_of(desk, holding), prices[rows], occurred_at[rows]
+        is_loud[rows] |= (own < low) | (own > high) | (at < since) | (at >= until)
+        if holding.market.source == FROM_QUOTES:  # trades take over
+            is_loud[rows] |= kind[rows] == TRADE
+        if holding.units:
+            gains[rows] = holding.units * (own - np.concatenate(([holding.market.price], own[:-1])))
+    count = _first(is_loud)
+    if count and desk.watches_losses:
+        count = _follow_equity(desk, gains[:count], observed_at[:count])
+    for holding, rows in rows_of.items():
+        if len(skipped := rows[: rows.searchsorted(count)]):
+            _follow_prices(desk, holding, frame, lo + skipped, prices[skipped])
+    if count:
+        desk.seq = desk.priced_seq = desk.seq + count
+        desk.now = max(desk.now, observed_at.item(count - 1))
+    return lo + count
+
+
+def _first(flags: NDArray[np.bool_]) -> int:
+    """Return the index of the first flag that is set, or their number."""
+    return first if flags[first := int(flags.argmax())] else len(flags)
+
+
+def _follow_equity(desk: Desk, gains: Floats, times: Ints) -> int:
+    """Move equity and its peaks by the ticks before one that may trip a breaker. Return their number."""
+    state, settings = desk.breakers, desk.book.breakers
+    equity = np.concatenate(([state.equity], gains)).cumsum()  # in the same order as `see` adds them
+    kept = 1.0 - min(settings.max_drawdown_pct or inf, settings.max_rolling_loss_pct or inf, 100.0) / 100.0
+    count = _first((equity < np.maximum(kept * np.maximum.accumulate(equity), state.floor))[1:])
+    ends_moment = times[:count] > np.concatenate(([desk.now], times))[:count]
+    if ends_moment.any():
+        state.equity = float(equity[:count][ends_moment].max())
+        losses.note_peak(desk, desk.now)
+    state.equity = equity.item(count)
+    return count
+
+
+def _follow_prices(desk: Desk, holding: Holding, frame: Frame, rows: Ints, prices: Floats) -> None:
+    """Note the ticks of one instrument."""
+    market, is_quote = holding.market, frame.kind[rows] == QUOTE
+    market.price_before, market.price = prices.item(-2) if len(rows) > 1 else market.price, prices.item(-1)
+    market.row = row = next(frame.rows(rows.item(-1), rows.item(-1) + 1))
+    market.priced_at, market.seen_at, market.bar_delay = row[3], row[4], 0
+    if len(quotes := rows[is_quote]):
+        market.quote = next(frame.rows(quotes.item(-1), quotes.item(-1) + 1))
+    if (bar := market.forming) and len(own := prices[~is_quote] if market.source == FROM_TRADES else prices):
+        bar.high, bar.low, bar.close = max(bar.high, float(own.max())), min(bar.low, float(own.min())), own.item(-1)
+        bar.volume = np.concatenate(([bar.volume], frame.values[rows[~is_quote], 1])).cumsum().item(-1)
+    if predictions := desk.voting.outcomes.of.get(holding.name):
+        predictions.high = max(predictions.high, float(prices.max()))
+        predictions.low = min(predictions.low, float(prices.min()))
+    if desk.book.breakers.max_move_pct:
+        remember(holding.highs, holding.highs[-1][0], float(prices.max()))
+        remember(holding.lows, holding.lows[-1][0], -float(prices.min()))

@@ -1,0 +1,67 @@
+"""Skipping quiet ticks changes neither the log nor the state."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from quorum import LONG, SHORT, Want, rule
+from quorum.agents.common.frame import QUOTE, TRADE, Frame
+from quorum.agents.desk import Desk
+from quorum.agents.series.define import Bar
+from quorum.agents.skipping import skip
+from quorum.replay import engine
+from quorum.schemas.events.decisions import BreakerTripped
+from tests.core.runs import at, daily_book, replayed
+
+TICKS = 12_000
+BREAKERS = {
+    "none": {},
+    "drawdown": {"max_drawdown_pct": 0.05, "resets": {"drawdown": "cooldown"}},
+    "rolling_loss": {"max_rolling_loss_pct": 0.05, "max_daily_loss_pct": 0.1},
+    "fast_move": {"max_move_pct": 1.3, "move_window_min": 20, "actions": {"fast_move": "stop"}},
+    "spread": {"max_spread_bps": 12},
+}
+
+
+@rule
+def by_volume(bar: Bar, last: float) -> Want:
+    return Want(LONG if int(bar.volume + 100 * bar.high) % 3 else SHORT, trail_pct=0.3, reason=repr(bar[:5]))
+
+
+def ticks(seed: int, instruments: tuple[str, ...]) -> Frame:
+    """Return half an hour of trades and quotes. Many share their time, and a few arrive late."""
+    random = np.random.default_rng(seed)
+    observed_at = at(0) + (random.integers(0, 4, TICKS) * 10**8).cumsum()
+    occurred_at = observed_at - (random.random(TICKS) < 0.002) * 10**10
+    kind, instrument = random.choice([TRADE, QUOTE], TICKS), random.integers(0, 2, TICKS)
+    prices = (100 + random.normal(0, 0.01, (TICKS, 2)).cumsum(0))[np.arange(TICKS), instrument]
+    values = np.zeros((TICKS, 6))
+    values[:, 0] = prices
+    values[:, 1] = np.where(kind == QUOTE, prices + random.exponential(0.017, TICKS), 1e4 * random.random(TICKS))
+    values[kind == QUOTE, 2:4] = 1e4
+    return Frame(instruments, kind, instrument, np.arange(TICKS), occurred_at, observed_at, values)
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(1, 10))])
+@pytest.mark.parametrize("breaker", BREAKERS)
+def test_skipping_equals_taking_each_tick(breaker: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    book = daily_book(
+        "AB", {"shortable": True}, features={"bar_s": 60}, breakers=BREAKERS[breaker] | {"cooldown_min": 2}
+    )
+    frame, counts = ticks(seed, tuple(each.id for each in book.instruments)), []
+
+    def counted(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
+        counts.append(skip(desk, frame, lo, hi) - lo)
+        return lo + counts[-1]
+
+    monkeypatch.setattr(engine, "skip", counted)
+    skipping = replayed(book, by_volume, frame)
+    monkeypatch.setattr(engine, "FEWEST_SKIPPED", TICKS + 1)
+    plain = replayed(book, by_volume, frame)
+
+    assert skipping.events == plain.events
+    assert skipping.loop.desk.snapshot() == plain.loop.desk.snapshot()
+    assert sum(counts) > TICKS / 10
+    assert plain.fills()
+    assert seed or breaker in {"none", *(each.rule for each in plain.of(BreakerTripped))}

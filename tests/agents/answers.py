@@ -1,10 +1,11 @@
-"""Builders for answers of models, agents and the venue, by default observed at the time of the request."""
+"""Builders for answers of models, strategies and the venue, by default observed at the time of the request."""
 
 from __future__ import annotations
 
 from decimal import Decimal
 from typing import Any
 
+from quorum.schemas.base import derived_id
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import (
     OrderAccepted,
@@ -14,6 +15,7 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
+from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.schemas.events.verdicts import (
     FailReason,
     Question,
@@ -82,6 +84,39 @@ def vote(minutes: float, action: str, key: str = BTC, confidence: float = 1.0, *
         "votes": (),
     }
     return make_input(ConsensusReached, minutes, key, **(fields | overrides))
+
+
+# Strategies
+
+
+def stated(minutes: float, *targets: Target, **fields: Any) -> TargetsStated:
+    """Return a strategy's answer. Unless `fields` say what it saw, a scene lets it have seen everything."""
+    when, ident = at(minutes), derived_id(repr((minutes, targets, fields)), "targets", 0)
+    return TargetsStated(id=ident, key="book", occurred_at=when, observed_at=when, targets=targets, **fields)
+
+
+def wants(
+    minutes: float,
+    position: str | float,
+    key: str = BTC,
+    *,
+    limit: float | None = None,
+    trigger: float | None = None,
+    **levels: float | None,
+) -> TargetsStated:
+    """Return the target to be long, short or flat, or to hold a signed fraction. `levels` are those of `Levels`."""
+    size = {"long": 1.0, "short": -1.0, "flat": 0.0}[position] if isinstance(position, str) else float(position)
+    leg = Leg(size=size, limit=limit, trigger=trigger, levels=Levels(**levels) if levels else None)
+    return stated(minutes, Target(instrument=key, legs=(leg,), reason="test"))
+
+
+def wants_weights(minutes: float, weights: dict[str, float], **fields: Any) -> TargetsStated:
+    """Return the targets to hold these shares of equity."""
+    targets = (Target(instrument=key, legs=(Leg(size=float(weight)),)) for key, weight in weights.items())
+    return stated(minutes, *targets, unit="weight", **fields)
+
+
+# The desk, for tests of what reads its log
 
 
 def proposal(minutes: float, target: str, price: float, key: str = BTC, **overrides: Any) -> TradeProposed:

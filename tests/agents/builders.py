@@ -57,6 +57,12 @@ def make_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int 
     return parse_book(settings)
 
 
+def target_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int = 0, **sections: Any) -> Book:
+    """Like `make_book`, for a book that trades the targets which a test states."""
+    strategy = {"mode": "advisory", "rule": "external", **sections.pop("strategy", {})}
+    return make_book(instruments, models, strategy=strategy, **sections)
+
+
 # Market data
 
 

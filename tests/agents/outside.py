@@ -11,7 +11,6 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common import records as f
 from quorum.agents.common.money import exact
 from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
@@ -98,8 +97,8 @@ class Outside:
     def _fill(self, order: OrderRequested, *, complete: bool) -> None:
         """Fill all or half of an order's remaining quantity; a reduce-only order only up to the open position."""
         key, left = order.instrument, self._unfilled[order.id]
-        index = self._desk.view.index_of[key]
-        lot = self._desk.book.instruments[index].lot_size
+        holding = self._desk.holdings[key]
+        lot = holding.instrument.lot_size
         held = self._positions.get(key, Decimal(0))
         quantity = left if complete or left < 2 * lot else left / 2 // lot * lot
         if order.reduce_only:
@@ -108,7 +107,7 @@ class Outside:
             self._unfilled[order.id] = left - quantity
             self._positions[key] = held + (quantity if order.side == "buy" else -quantity)
             slip = Decimal("1.001") if order.side == "buy" else Decimal("0.999")
-            price = (exact(float(self._desk.market.state.rows[index, f.PRICE])) * slip).quantize(Decimal("1E-9"))
+            price = (exact(holding.market.price) * slip).quantize(Decimal("1E-9"))
             fill = filled(order, str(price), quantity, fee=str(quantity / 1000), number=self._turn)
             self._schedule(1, fill)
             if luck_of(fill.id, "again", 4) == 0:

@@ -1,52 +1,105 @@
-"""A desk that receives one event at a time, with the invariants checked after each."""
+"""A desk and its strategy that receive hand-written events, with the invariants checked after each."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from decimal import Decimal
 from typing import TypeVar
 
-from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import NO_CODE, Runtime
+from msgspec.structs import replace
+
+from quorum.agents.settings import started
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import CancelRequested
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested, requests_of
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.moments import Closed
 from tests.agents.builders import BTC, bar
 from tests.agents.invariants import Witness
 
 E = TypeVar("E", bound=Event)
+MAX_TICKS = 100
+"""A moment that needs more clock ticks is taken to be an endless loop."""
 
 
 class Scene:
-    """Feeds a desk one event at a time, records what it emits, and checks the invariants."""
+    """Hosts a book as a replay does, but the test plays the market, the venue, the models and the operators.
 
-    def __init__(self, book: Book, runtime: Runtime = NO_CODE) -> None:
-        """Create a desk for a book."""
-        self.desk, self._runtime = Desk(book, runtime), runtime
+    Time passes only with the events that are sent. A deadline between two of them is noticed at the second.
+    """
+
+    def __init__(self, book: Book) -> None:
+        """Start a book's desk, and load its strategy and its risk file."""
+        self.desk = started(book)
+        self.host, self.witness = Host(self.desk), Witness(self.desk)
+        self.journal: list[Event] = []
         self.emitted: list[Event] = []
-        self._witness = Witness(self.desk)
+        self._closed: Closed = []
 
     def send(self, *events: Event) -> list[Event]:
-        """Journal events one by one; return everything that the desk emits."""
-        answers: list[Event] = []
+        """Journal each event as a moment of its own; return everything that the desk emits."""
+        return [answer for event in events for answer in self.moment(event)]
+
+    def moment(self, *events: Event) -> list[Event]:
+        """Journal events, then the strategy's answer, then clock ticks until all is decided; return what is emitted."""
+        desk, first = self.desk, len(self.emitted)
+        self.record(*events)
+        self._answer(desk.now)
+        for _ in range(MAX_TICKS):
+            if desk.due > desk.now:
+                return self.emitted[first:]
+            self._journal(ClockTicked(id=f"tick-{desk.seq}", key="book", occurred_at=desk.now, observed_at=desk.now))
+        raise AssertionError("the desk never finishes deciding")
+
+    def record(self, *events: Event) -> list[Event]:
+        """Journal events without ending their moment; return what the desk emits."""
+        first = len(self.emitted)
         for event in events:
-            answers += self._witness.apply(event)
-        self.emitted += answers
-        return answers
+            if type(event) is ClockTicked:
+                self._answer(event.observed_at)
+            is_unplaced = isinstance(event, TargetsStated) and not (event.saw or event.bar_end)
+            self._journal(replace(event, saw=self.desk.seq) if is_unplaced else event)
+        return self.emitted[first:]
 
     def market(self, closes: Iterable[float], start: float = 1, key: str = BTC) -> list[Event]:
         """Close one bar per minute; return what the desk emits."""
         return self.send(*(bar(start + i, close, key=key) for i, close in enumerate(closes)))
 
+    def held(self, key: str = BTC) -> Decimal:
+        """Return the signed quantity of a position."""
+        return self.desk.holdings[key].position.quantity
+
     def restart(self) -> None:
-        """Continue with a new desk that is restored from a snapshot."""
-        saved, self.desk = self.snapshot(), Desk(self.desk.book, self._runtime)
-        self.desk.restore(saved)
-        self._witness.switch_to(self.desk)
+        """Continue with a new desk and a newly loaded strategy, both restored from snapshots."""
+        desk, host = self.desk.snapshot(), self.host.snapshot()
+        self.desk = self.witness.desk = started(self.desk.book)
+        self.desk.restore(desk)
+        self.host = Host(self.desk)
+        self.host.restore(host)
 
     def snapshot(self) -> bytes:
         """Return the desk's encoded state."""
         return self.desk.snapshot()
+
+    def _answer(self, now: int) -> None:
+        closed, self._closed = self._closed, []
+        if closed or self.host.due <= now:
+            self.host.answer(closed, now, self._journal)
+
+    def _journal(self, event: Event) -> None:
+        entry = replace(event, book=self.desk.book.name, seq=self.desk.seq + 1)
+        events = self.witness.apply(entry)
+        self.journal.append(entry)
+        self.emitted += events
+        if type(entry) in MARKET_EVENTS:
+            self._closed += [(self.desk.holdings[entry.key], each) for each in self.desk.closed]
+        else:
+            for answer in list(self.host.follow(entry, events)):
+                self._journal(answer)
 
 
 def only(kind: type[E], events: Iterable[Event]) -> E:

@@ -6,15 +6,12 @@ from collections.abc import Iterable
 from decimal import Decimal
 from typing import Any
 
-from quorum.agents.common.records import BARS, EMA_FAST, EMA_SLOW
-from quorum.agents.desk import Desk
-from quorum.agents.risk.agent import Risk
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested, OrderRole, Side
-from tests.agents.answers import approval, filled, proposal
-from tests.agents.builders import BTC, ETH, bar, clock, make_book
-from tests.agents.scene import Scene, all_of
+from tests.agents.answers import filled, wants
+from tests.agents.builders import BTC, ETH, bar, clock, make_book, target_book
+from tests.agents.scene import Scene, all_of, only
 
 LOOSE_LIMITS: dict[str, Any] = {
     "order_pct": 10.0,
@@ -27,14 +24,9 @@ LOOSE_LIMITS: dict[str, Any] = {
 
 def risk_scene(price: float = 100.0, *instruments: str | dict[str, Any], **risk: Any) -> Scene:
     """Return a book with 100,000 in cash whose instruments have just closed a bar at `price`."""
-    scene = Scene(make_book(instruments or (BTC,), risk=LOOSE_LIMITS | risk))
+    scene = Scene(target_book(instruments or (BTC,), risk=LOOSE_LIMITS | risk))
     scene.send(clock(0), *(bar(1, price, key=i.id) for i in scene.desk.book.instruments))
     return scene
-
-
-def risk_of(scene: Scene) -> Risk:
-    """Return the desk's risk agent."""
-    return scene.desk.risk
 
 
 def orders_in(answers: Iterable[Event]) -> dict[OrderRole, OrderRequested]:
@@ -46,49 +38,48 @@ def orders_in(answers: Iterable[Event]) -> dict[OrderRole, OrderRequested]:
 
 
 def set_position(
-    scene: Scene, target: str, minutes: float = 1, price: float = 100.0, key: str = BTC, **overrides: Any
+    scene: Scene, target: str | float, minutes: float = 1, price: float = 100.0, key: str = BTC, **levels: float | None
 ) -> Decimal:
-    """Move the book to a position; return its quantity."""
-    fill_all(scene, scene.send(proposal(minutes, target, price, key, **overrides)), price)
-    return scene.desk.portfolio.state.quantity(scene.desk.view.index_of[key])
+    """State a target and fill its orders at `price`; return the position."""
+    fill_all(scene, scene.send(wants(minutes, target, key, **levels)), price)
+    return scene.held(key)
 
 
-def rejection_of(answers: Iterable[Event]) -> tuple[str, str, str, str]:
-    """Return a refusal's reason, limit, limit value and actual value; fail if there are other answers."""
-    [refusal] = answers
-    assert isinstance(refusal, TradeRejected)
+def rejection_of(answers: list[Event]) -> tuple[str, str, str, str]:
+    """Return the only refusal's reason, limit, limit value and actual value; fail if anything was ordered."""
+    refusal = only(TradeRejected, answers)
+    assert not all_of(OrderRequested, answers)
     return refusal.reason, refusal.limit, refusal.limit_value, refusal.value
 
 
-# Orders without a strategy or limits
+# Orders of a fixed quantity
 
 
-def order_scene() -> Scene:
-    """Return a book with two instruments at 100 that does not trade on its own."""
-    scene = Scene(make_book([BTC, ETH]))
+def order_scene(**sections: Any) -> Scene:
+    """Return a book with two instruments at 100, whose full position is 10."""
+    scene = Scene(target_book([BTC, ETH], risk={"order_quantity": "10"}, **sections))
     scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
     return scene
 
 
-def approve_entry(
-    scene: Scene, side: str, quantity: str, minutes: float = 1, key: str = BTC, **levels: str | None
+def enter(
+    scene: Scene, side: str = "long", minutes: float = 1, key: str = BTC, **levels: float | None
 ) -> dict[OrderRole, OrderRequested]:
-    """Approve an entry, by default with a stop and a target price; return its orders by role."""
-    stop, target = ("90", "120") if side == "buy" else ("110", "80")
-    prices = {"stop_price": stop, "target_price": target} | levels
-    decimals: dict[str, Any] = {name: None if level is None else Decimal(level) for name, level in prices.items()}
-    return orders_in(scene.send(approval(minutes, side, quantity, key=key, **decimals)))
+    """State a target, by default with a stop and a take-profit; return its orders by role."""
+    stop, profit = (90.0, 120.0) if side == "long" else (110.0, 80.0)
+    return orders_in(scene.send(wants(minutes, side, key, **{"stop": stop, "take_profit": profit, **levels})))
 
 
-def approve_exit(scene: Scene, side: str, quantity: str, minutes: float = 2) -> OrderRequested:
-    """Approve an exit; return its order."""
-    return orders_in(scene.send(approval(minutes, side, quantity, reduce_only=True)))["exit"]
+def leave(scene: Scene, minutes: float = 2) -> OrderRequested:
+    """State that the book is to be flat; return its exit."""
+    return orders_in(scene.send(wants(minutes, "flat")))["exit"]
 
 
 def working(scene: Scene, *roles: OrderRole) -> dict[OrderRole, Side]:
     """Return the sides of working orders that are not being canceled, by role."""
-    orders = [order for order in scene.desk.orders.state.working.values() if order.role in roles]
-    return {order.role: order.side for order in orders if not order.canceling}
+    orders = [x for each in scene.desk.listed for x in (each.orders.working | each.orders.protective).values()]
+    terms = [order.terms for order in orders if not order.is_canceling]
+    return {each.role: "buy" if each.side > 0 else "sell" for each in terms if each.role in roles}
 
 
 # With a strategy
@@ -106,11 +97,6 @@ def scene_of(mode: str, fast: str = "ema_cross", models: int = 3, **sections: An
     return scene
 
 
-def set_ema_side(desk: Desk, side: int, bars: int = 4) -> None:
-    """Put the first instrument's fast average above (1), below (-1) or on (0) the slow one, after `bars` bars."""
-    desk.view.market.rows[0, [BARS, EMA_FAST, EMA_SLOW]] = bars, 100.0 + side, 100.0
-
-
 def targets(answers: Iterable[Event]) -> list[str]:
     """Return the proposed sides."""
     return [proposal.target for proposal in all_of(TradeProposed, answers)]
@@ -118,4 +104,4 @@ def targets(answers: Iterable[Event]) -> list[str]:
 
 def fill_all(scene: Scene, answers: Iterable[Event], price: float = 100.0) -> list[Event]:
     """Fill the requested market orders; return the resulting events."""
-    return scene.send(*(filled(o, price) for o in all_of(OrderRequested, answers) if o.order_type == "market"))
+    return scene.moment(*(filled(o, price) for o in all_of(OrderRequested, answers) if o.order_type == "market"))

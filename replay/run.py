@@ -183,15 +183,18 @@ class Run:
         return jit.process.compiled_s - self._compiled_before_s
 
 
-def run_facts(engine: Backtest, gateway: ReplayGateway, source: Archive) -> dict[str, object]:
-    """Return the inputs of a completed replay."""
+def run_facts(
+    engine: Backtest, gateway: ReplayGateway, source: Archive, ended: dict[str, int] | None = None
+) -> dict[str, object]:
+    """Return the inputs of a completed replay. `ended` are the ended series of a strategy that was not run."""
+    ended = (ended or {}) | dict(engine.ended_series())
     refused = Counter(source.refused) + Counter(duplicate=source.contradicting)
     return {
         "market_events": engine.rows,
         "journal_entries": engine.seq,
         "fill_doubt": round(engine.exchange.doubt, 8),
         **engine.exchange.lacking_data,
-        **({"ended_series": ended} if (ended := dict(engine.ended_series())) else {}),
+        **({"ended_series": ended} if ended else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "duplicates_dropped": source.dropped,

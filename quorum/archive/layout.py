@@ -71,6 +71,7 @@ SCHEMAS: dict[str, pa.Schema] = {
     "series": _text(("name", pa.string()), ("reading", pa.float64())),
     "verdicts": EVENTS,
     "control": EVENTS,
+    "targets": EVENTS,
 }
 """Columns of each kind of file. `number` is the exchange's trade or update id, or a bar's opening time in ns; `side` is
 the aggressor's: 1 buy, -1 sell, 0 unknown; `event` is the canonical JSON of a whole event.
@@ -82,7 +83,7 @@ TOPIC_FOLDERS: dict[str, str] = {kind: kind for kind in SCHEMAS} | {"trades": "t
 """Topic folder by kind of file."""
 MARKET_KINDS = ("bars", "trades", "quotes")
 TEXT_KINDS = ("tweets", "news")
-EVENT_KINDS = ("verdicts", "control")
+EVENT_KINDS = ("verdicts", "control", "targets")
 MONTH, DAY, HOUR = "year=%Y/month=%m", "year=%Y/month=%m/day=%d", "year=%Y/month=%m/day=%d/hour=%H"
 
 

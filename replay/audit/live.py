@@ -20,10 +20,10 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.running import RunningBook
-from quorum.agents.series.evaluate import Runtime
 from quorum.connectors.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head, difference
-from quorum.replay.audit.verdicts import trusted_predictions
+from quorum.replay.audit.targets import AllowedCode
+from quorum.replay.audit.verdicts import trusted_searches
 from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -105,10 +105,10 @@ class _IncompleteLog(CheckedLog):
                 yield f"the {what} some events (entries {min(seqs):,} to {max(seqs):,}: {counts})"
 
 
-def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -> Audited:
+def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack) -> Audited:
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
     try:
-        return _audit(run_dir, book, runtime, CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False))
+        return _audit(run_dir, book, code, CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False))
     except DivergedError as first:
         times = array("q")
         for entry in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
@@ -117,7 +117,7 @@ def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -
                 raise
         log = _IncompleteLog(run_dir / "log", opened, times)
         try:
-            rest = _audit(run_dir, book, runtime, log)
+            rest = _audit(run_dir, book, code, log)
         except DivergedError as error:
             raise (error if log.lost else first) from None
         losses = " and ".join(log.losses())
@@ -129,7 +129,7 @@ def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -
     )
 
 
-def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audited:
+def _audit(run_dir: Path, book: Book, code: AllowedCode, log: CheckedLog) -> Audited:
     reports = log.set_aside("alerts", _is_report)
     versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
@@ -137,11 +137,11 @@ def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audi
     unproven: list[str] = []
     seq = differs_at = 0
     has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
-    running = RunningBook(book.name, None if has_settings else book, runtime)
+    running = RunningBook(book.name, None if has_settings else book)
     for span in spans:
         if span.began and unproven:
             running.restore(span.began)
-        elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None, runtime)):
+        elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None)):
             differs_at = differs_at or span.first
             running.restore(span.began)
         try:
@@ -161,7 +161,7 @@ def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audi
             f" it was altered, or the two versions keep it differently. {rest}"
         )
     trusted = ["the journal of a live session: prices, texts, commands, verdicts and fills came from outside"]
-    trusted += trusted_predictions(RunDir(run_dir).counts(JOURNAL))
+    trusted += trusted_searches(RunDir(run_dir).counts(JOURNAL))
     if reports:
         trusted.append(f"{reports:,} alerts that were not raised by the session's agents")
     if versions:
@@ -232,7 +232,7 @@ def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -
                     " data from an archive, name it with --archive"
                 )
             seq = entry.seq
-            for event in running.process([entry]):
+            for event in running.process(entry):
                 log.derived(event)
     except QuorumError:
         log.settle()  # events rebuilt before the error may already differ

@@ -35,6 +35,8 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     proven: tuple[str, ...]
     trusted: tuple[str, ...]
     """Statements of the run that the audit cannot verify."""
+    reran: bool = False
+    """Whether a strategy or a risk file was run again. Otherwise its answers were read from the journal."""
     ends_early: bool = False
     """Whether the archive has later data, and it is taken on trust that this was added after the run."""
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
+from functools import partial
 from io import SEEK_END
 from itertools import islice, zip_longest
 from pathlib import Path
@@ -16,14 +17,13 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
-from quorum.agents.series.evaluate import Runtime
 from quorum.archive.reader.archive import Input, archived_inputs, open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.files.parquet import read_parquet
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
-from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions
+from quorum.replay.audit.targets import AllowedCode, JournaledAnswers
+from quorum.replay.audit.verdicts import AuditGateway, trusted_searches
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.engine import RANK_OF as ARCHIVED
 from quorum.replay.run import run_facts
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.answer_coverage import Coverage
@@ -32,16 +32,22 @@ from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.voter_earnings import with_kept_earnings
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, StoppedError
 from quorum.schemas.events.execution import Booking, OrderAnswer
 from quorum.schemas.events.operations import failure_of
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replay_inputs import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
+from quorum.strategies.host.host import Host
 
+ARCHIVED = frozenset(
+    kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding", "actions", "series")
+)
+"""Types of the inputs that every book reads from its archive, other than market data."""
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
@@ -58,6 +64,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     archive: list[Input]
     duplicates_dropped: int
     unmodeled: dict[str, dict[str, list[int]]] = {}
+    ended_series: dict[str, int] = {}
     warm_up: WarmUp | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
@@ -152,26 +159,27 @@ class Repeated:
         self,
         run: RunDir,
         book: Book,
-        runtime: Runtime,
+        code: AllowedCode,
         replayed: Replayed | None,
         archive: Place,
         counts: dict[str, int],
         opened: ExitStack,
     ) -> None:
         """Open the inputs of the run. `counts` are the journal's entries by type."""
-        self._run, self._replayed, self._counts = run, replayed, counts
+        self._run, self._replayed, self._counts, self._code = run, replayed, counts, code
+        self._runs_code = code.admit(book)
         span = (None, None) if replayed is None else (replayed.start_ns, replayed.end_ns)
         self._source = open_archive(archive, book, *span)
         self._stated = Stated.read(run.root)
         self._log = CheckedLog(run.root / "log", opened, FileLog.topics, may_end_early=self._stated is None)
         self._gateway = AuditGateway(run, book, replayed, archive)
-        predictor = JournaledPredictions(run) if model_of(book) else None
+        self._outside_targets = self._count(TargetsStated) if book.strategy.rule == "external" else 0
+        archived = self._count(*ARCHIVED) + self._outside_targets
         self._texts = opened.enter_context(closing(archived_inputs(self._source)))
-        inputs = self._texts if self._stated is None else islice(self._texts, self._count(*ARCHIVED))
+        inputs = self._texts if self._stated is None else islice(self._texts, archived)
         data = Data(self._frames(), inputs, self._past(book, span[0]), run.root)
-        self._engine = Backtest(
-            book, data, self._gateway, sink=self._log, runtime=runtime, predictor=lambda _: predictor
-        )
+        host = partial(Host, load=code.load) if self._runs_code else partial(JournaledAnswers, run)
+        self._engine = Backtest(book, data, self._gateway, sink=self, host=host)
         self._prices = PriceSampler(book)
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
@@ -222,16 +230,26 @@ class Repeated:
         made = () if self._stated is None else self._check_figures(self._stated, log_sha256)
         return self._found(made, ended_early=ended_early)
 
+    def journal(self, event: Event) -> None:
+        """Expect an entry as the next line of the journal."""
+        self._log.journal(event)
+        self._stop_as_the_run_did(event.seq)
+
+    def derived(self, event: Event) -> None:
+        """Expect an event as the next line of its file."""
+        self._log.derived(event)
+
+    def _stop_as_the_run_did(self, seq: int) -> None:
+        """Stop an interrupted run before its last entry, which is the clock tick of the stop."""
+        self._engine.stop = self._was_stopped and seq >= self._last_seq - 1
+
     def _repeat(self) -> None:
         engine = self._engine
-        engine.stop = self._was_stopped and not self._rows
         end = priced_at = 0
         for frame in engine:
             self._prices.process(frame, engine.rows)
-            end, priced_at = engine.desk.portfolio.state.due, frame.observed_at.max(initial=priced_at)
-            if self._was_stopped and engine.rows == self._rows:
-                engine.process_until(self._last_seq - 1)
-                engine.stop = True
+            end, priced_at = engine.desk.accounts.mark_at, frame.observed_at.max(initial=priced_at)
+            self._stop_as_the_run_did(engine.seq)
         self._log.settle()
         if self._stated is not None and not self._was_stopped and (unread := next(self._texts, None)):
             if unread.observed_at <= priced_at:
@@ -249,8 +267,8 @@ class Repeated:
                 self._left_out = not self._was_stopped
                 if read < self._rows:
                     yield frame.cut(0, self._rows - read)
-                elif not self._rows:
-                    yield frame  # the run was stopped before the first row
+                if self._was_stopped:  # on the way to the next row
+                    yield frame.cut(self._rows - read, len(frame))
                 return
             read += len(frame)
             yield frame
@@ -265,7 +283,8 @@ class Repeated:
 
     def _check_figures(self, stated: Stated, log_sha256: str) -> tuple[str, ...]:
         """Rebuild the run's figures from what is proven, and from the few facts that only its summary contains."""
-        facts = run_facts(self._engine, self._gateway, self._source)
+        ended = {} if self._runs_code else stated.run.ended_series
+        facts = run_facts(self._engine, self._gateway, self._source, ended)
         path = str(self._source.root) if self._replayed is None else self._replayed.archive
         held = [replace(each, path=path) for each in self._source.inputs()]
         if held != stated.run.archive:
@@ -279,8 +298,11 @@ class Repeated:
             raise DivergedError(f"{self._source.root}: contains market events or texts that the run did not read")
         else:
             facts["archive"] = held
-        if stated.run.warm_up:
-            facts["warm_up"] = msgspec.to_builtins(replace(stated.run.warm_up, is_enough=self._engine.warmed))
+        if warm_up := stated.run.warm_up:
+            is_enough = self._engine.warmed if self._runs_code else warm_up.is_enough
+            facts["warm_up"] = msgspec.to_builtins(replace(warm_up, is_enough=is_enough))
+        if not self._runs_code and (warm_up or ended):
+            self._trusted.append("whether the strategy had enough earlier data, and which of its series ended early")
         coverage = self._gateway.covered(stated.run.coverage)
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")
@@ -296,12 +318,15 @@ class Repeated:
         derived = sum(self._log.lines[topic] for topic in DERIVED_TOPICS)
         proven = [
             "every decision, order and account, rebuilt by the agents",
+            *self._code.proven(),
             f"{fills:,} events of the simulated exchange, including fills",
             f"{texts:,} texts and commands, as recorded in {archive}",
             f"{verdicts:,} verdicts, recomputed or found in the recording that the run used",
             ", ".join((f"log/{SUMS}", *made)),
         ]
-        doubted = [f"{count:,} {what}" for what, count in sorted(trusted.items())]
+        if self._outside_targets:
+            proven.insert(1, f"{self._outside_targets:,} answers of an external strategy, as recorded in {archive}")
+        doubted = [*self._code.trusted(), *(f"{count:,} {what}" for what, count in sorted(trusted.items()))]
         if ended_early:
             self._trusted.append("that the run ended where its log ends; it left no summary")
         if self._was_stopped:
@@ -317,7 +342,8 @@ class Repeated:
             market_events=self._rows if ended_early else self._engine.rows,
             derived_events=derived,
             proven=tuple(proven),
-            trusted=(f"the archive {archive} itself", *doubted, *trusted_predictions(self._counts), *self._trusted),
+            trusted=(f"the archive {archive} itself", *doubted, *trusted_searches(self._counts), *self._trusted),
+            reran=bool(self._code.rerun),
             ends_early=self._left_out,
         )
 

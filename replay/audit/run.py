@@ -17,19 +17,20 @@ from quorum.connectors.store.protocol import place_of
 from quorum.replay.audit.live import audit_live
 from quorum.replay.audit.log import Audited
 from quorum.replay.audit.replay import Repeated
+from quorum.replay.audit.targets import AllowedCode
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.storage.log import JOURNAL, NOT_AUDITABLE
 from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import BOOK, RunDir
-from quorum.strategies.runtime import for_audit
 
 
 def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()) -> Audited:
     """Audit a run. `archive` is the location of its market data, if that has moved since the replay.
 
-    `code` are the Python files that the book used. No other code is run.
+    `code` are the user's copies of the book's strategy and risk file, which are then run again. Without them, the
+    journal's targets are taken on trust, unless they come from a rule of the library.
 
     Raises DivergedError at the first difference, StoppedError if an agent fails (again), and ArchiveError if the log
     cannot be read or was not kept in full.
@@ -52,8 +53,8 @@ def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()
             )
         if not place.exists():
             raise ArchiveError(f"{place}: the archive of {run_dir} was not found; name its new location with --archive")
-    runtime = for_audit(admitted(code))
+    allowed = AllowedCode(admitted(code))
     with ExitStack() as opened:
         if place is None or is_live:
-            return audit_live(run_dir, book, runtime, opened)
-        return Repeated(run, book, runtime, replayed, place, counts, opened).audited()
+            return audit_live(run_dir, book, allowed, opened)
+        return Repeated(run, book, allowed, replayed, place, counts, opened).audited()

@@ -1,4 +1,4 @@
-"""Where an audit gets the answers of voters and of a `@model`. The model is never run: its answers are in the journal.
+"""Where an audit gets the answers of voters.
 
 Each verdict is computed again, or looked up in the source that the run used. If neither is possible, the run's own
 verdict is taken on trust, and counted. Its envelope is always rebuilt: which model answered what, and when, follows
@@ -14,7 +14,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
 from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
@@ -24,7 +23,6 @@ from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRetrieved
-from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.replay_inputs import Replayed
@@ -128,32 +126,7 @@ def _is_unchanged(replayed: Replayed, run: Path, archive: Place) -> bool:
     return place.exists() and place.resolve() != run.resolve() and log_sha256_of(place) == replayed.verdicts_sha256
 
 
-class JournaledPredictions:
-    """The answers of a replay. See `replay.ports.Predictor`."""
-
-    def __init__(self, run: RunDir) -> None:
-        """Open the journal."""
-        self._rest: Iterator[Prediction] = run.events(JOURNAL, PositionPredicted, PredictionFailed)
-        self._next = next(self._rest, None)
-
-    def answers(self, frame: Frame, _: object) -> Iterator[Prediction]:
-        """Yield the answers up to the end of a frame, each at the time at which a replay would have it."""
-        while self._next is not None and self._next.occurred_at <= frame.observed_at[-1]:
-            yield replace(self._next, observed_at=self._next.occurred_at + LATENCY_NS)
-            self._next = next(self._rest, None)
-
-    def snapshot(self) -> bytes:
-        """Refuse: an audit always starts at the beginning."""
-        raise NotImplementedError
-
-    def restore(self, data: bytes) -> None:
-        """Refuse, like `snapshot`."""
-        raise NotImplementedError
-
-
-def trusted_predictions(counts: Mapping[str, int]) -> Iterator[str]:
-    """Yield what an audit takes on trust of models, given the journal's entries by type."""
-    if count := counts.get(PositionPredicted.__name__, 0) + counts.get(PredictionFailed.__name__, 0):
-        yield f"{count:,} answers of the book's @model, which an audit never runs"
+def trusted_searches(counts: Mapping[str, int]) -> Iterator[str]:
+    """Yield what an audit takes on trust of documents, given the journal's entries by type."""
     if count := counts.get(PassagesRetrieved.__name__, 0):
         yield f"the results of {count:,} searches in documents, which an audit never repeats"

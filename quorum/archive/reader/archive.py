@@ -45,6 +45,7 @@ from quorum.schemas.base import MARKET, Event, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.topics import TOPIC_OF
 
 GROUP_BYTES = 1 << 20
@@ -208,6 +209,16 @@ class Archive:
         """Return the commands to this book in the total order."""
         return self._events(("control",), frozenset((self._book.name,)))
 
+    def targets(self) -> Iterator[Event]:
+        """Yield what an external strategy has stated for this book. Any other strategy is run again instead.
+
+        A position in a live journal means nothing in a replay, so the time of the answer takes its place.
+        """
+        if self._book.strategy.rule == "external":
+            for each in self._events(("targets",), frozenset((self._book.name,))):
+                if isinstance(each, TargetsStated):
+                    yield replace(each, saw=0, bar_end=each.bar_end or each.occurred_at) if each.saw else each
+
     @cached_property
     def span(self) -> tuple[int, int]:
         """First and last `observed_at` of the market rows, used to measure progress. Raises ArchiveError."""
@@ -362,12 +373,13 @@ def _reading_threads(count: int) -> Iterator[ThreadPoolExecutor]:
 
 
 def archived_inputs(source: Archive) -> Generator[Event]:
-    """Merge an archive's texts, commands, funding rates and corporate actions in journal order.
+    """Merge an archive's texts, commands, targets, funding rates and corporate actions in journal order.
 
     Close it after a replay, which ends with the prices: the garbage collector may print an error when it does that.
     """
     yield from heapq.merge(
         source.control(),
+        source.targets(),
         source.texts(),
         source.funding(),
         source.corporate_actions(),

@@ -27,7 +27,8 @@ from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 RANKS = {
-    topic: n for n, topic in enumerate("control fills verdicts series ticks bars tweets news funding actions".split())
+    topic: n
+    for n, topic in enumerate("control fills verdicts series ticks bars targets tweets news funding actions".split())
 }
 """Order of topics for events with the same time."""
 _TYPES: dict[str, type[Event]] = {

@@ -1,0 +1,109 @@
+"""Where an audit gets the answers of a book's strategy and risk file: from the journal, or by running them again.
+
+Code from a run's folder is never executed. Only the library's rules and the files that the user names are.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.targets import EntryChecked, HaltRequested, TargetsStated
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
+from quorum.strategies.host.loading import load_file
+from quorum.strategies.library import library
+
+
+class AllowedCode:
+    """Decides which code an audit runs, and reports what it has decided."""
+
+    def __init__(self, named: Collection[Code]) -> None:
+        """Allow the library, and the user's own copies of a book's files."""
+        self._named = named
+        self._copies = {_digests(code): code for code in (*library().values(), *named)}
+        self.rerun: set[str] = set()
+        self._not_run: set[str] = set()
+
+    def admit(self, book: Book) -> bool:
+        """Return whether a book's code is run again. Raises BookError if the user has named other files."""
+        files = [code for code in (book.strategy.code, book.risk.code) if code]
+        missing = [code for code in files if _digests(code) not in self._copies]
+        if missing and self._named:
+            raise BookError(
+                f"the run used {missing[0]}, not {', '.join(map(str, self._named))}; an audit runs no code from a"
+                " run's folder, so name your copy of that file with --code"
+            )
+        used = book.strategy.rule if book.strategy.is_hosted else None, book.risk.code
+        (self._not_run if missing else self.rerun).update(str(each) for each in used if each)
+        return not missing
+
+    def load(self, code: Code) -> Mapping[str, object]:
+        """Run the allowed copy of an admitted file, and return what it defines."""
+        return load_file(self._copies[_digests(code)])
+
+    def proven(self) -> Iterator[str]:
+        """Yield what running code again has proven."""
+        if self.rerun:
+            yield f"the answers of {' and '.join(sorted(self.rerun))}, by running that code again"
+
+    def trusted(self) -> Iterator[str]:
+        """Yield what is taken on trust because code was not run."""
+        if self._not_run:
+            names = " and ".join(sorted(self._not_run))
+            yield f"the answers of {names}, as journaled; to run that code again, name your copy with --code"
+
+
+def _digests(code: Code) -> tuple[str, ...]:
+    """Return the digests of a file and of its model's files. A pickle is code too."""
+    return code.sha256, *(each.sha256 for each in code.files or ())
+
+
+class JournaledAnswers:
+    """Stands in for a replay's code: each answer returns to its place in the journal. See `replay.ports.Strategy`."""
+
+    def __init__(self, run: RunDir, desk: Desk) -> None:
+        """Open the journal. An outsider's targets are left out, because they come from the archive."""
+        kinds: list[type[Event]] = [TargetsStated] if desk.book.strategy.is_hosted else []
+        kinds += (EntryChecked, HaltRequested) if desk.book.risk.code else ()
+        self._desk, self._rest = desk, run.events(JOURNAL, *kinds)
+        self._next = next(self._rest, None)
+        self.due = self._next_time()
+
+    def answer(self, _closed: object, now: int, journal: Callable[[Event], None]) -> None:
+        """Journal the answers whose turn it is."""
+        while self._next_time() <= now and (answer := self._take(now)):
+            journal(answer)
+        if self.due <= now:
+            self.due = NEVER  # another entry of this moment comes first
+
+    def follow(self, _entry: Event, _events: Sequence[Event]) -> Iterable[Event]:
+        """Return the risk file's answer, if that is the next entry."""
+        answer = None if isinstance(self._next, TargetsStated) else self._take(self._desk.now)
+        self.due = self._next_time()
+        return [answer] if answer else ()
+
+    def _next_time(self) -> int:
+        return max(self._next.observed_at, self._desk.now) if self._next else NEVER
+
+    def _take(self, now: int) -> Event | None:
+        answer = self._next
+        if answer is None or answer.seq != self._desk.seq + 1:
+            return None
+        self._next = next(self._rest, None)
+        return replace(answer, observed_at=now)
+
+    def snapshot(self) -> bytes:
+        """Refuse: an audit always starts at the beginning."""
+        raise NotImplementedError
+
+    def restore(self, data: bytes) -> None:
+        """Refuse, like `snapshot`."""
+        raise NotImplementedError

@@ -1,6 +1,6 @@
 """Replay hostile markets from seeds and check every log against the risk invariants.
 
-`python -m benchmarks.hostile --runs 10000 --seed 1` prints violations with their seeds; `--seed N --runs 1 --show`
+`python -m benchmarks.hostile --mixed --runs 5000` prints violations with their seeds; `--seed N --runs 1 --show`
 prints every event of one run. With `--edits`, the settings of each book change while it trades. Exits with status 1 if
 an invariant was broken.
 """
@@ -12,6 +12,7 @@ import sys
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from random import Random
 
 from rich.console import Console
 from rich.progress import track
@@ -31,7 +32,15 @@ from tests.simulation.actions import with_actions
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
-from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
+from tests.simulation.hostile import (
+    Run,
+    managed_scenario_of,
+    run,
+    scenario_of,
+    styled_scenario_of,
+    with_exits,
+    with_memory,
+)
 from tests.simulation.ladders import false_alarms, floods, with_ladders
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
 from tests.simulation.portfolios import with_portfolio, with_voted_weights
@@ -39,6 +48,8 @@ from tests.simulation.pretrade import with_checks
 from tests.simulation.sessions import with_calendar
 
 SHOWN_SEEDS = 5
+EDITED_SHARE, OPTION_SHARE = 0.1, 0.3
+"""Shares of the mixed runs whose settings change, and that have any one of the other options."""
 ENVELOPE = frozenset(("id", "key", "occurred_at", "observed_at", "book", "seq", "cause", "v", "approval"))
 NOT_PRINTED = (ClockTicked, QuestionAsked, OutcomeMeasured)
 MARKET = (BarClosed, TradeTicked, QuoteTicked)
@@ -85,7 +96,7 @@ def described(event: Event) -> str:
 def check_seed(
     seed: int,
     *,
-    edits: bool,
+    edits: bool = False,
     styles: bool = False,
     checks: bool = False,
     breakers: bool = False,
@@ -96,6 +107,7 @@ def check_seed(
     voted: bool = False,
     actions: bool = False,
     calendar: bool = False,
+    memory: bool = False,
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     if styles or breakers:
@@ -111,6 +123,7 @@ def check_seed(
     scenario = with_actions(scenario) if actions else scenario
     scenario = with_portfolio(scenario) if portfolios else scenario
     scenario = with_voted_weights(scenario) if voted else scenario
+    scenario = with_memory(scenario) if memory and not scenario.book.has_portfolio else scenario
     try:
         if edits:
             simulated = run_with_changes(seed, every=4)
@@ -121,13 +134,23 @@ def check_seed(
         market_run = run(scenario)
     except Exception as error:  # noqa: BLE001 # the other seeds must run after any failure
         return Run(scenario, []), [Violation("raised", 0, "", f"{type(error).__name__}: {error}")]
-    return market_run, [
-        *violations(scenario.book, market_run.events),
-        *ignored_actions(market_run),
-        *wrong_fees(market_run),
-        *floods(market_run),
-        *(false_alarms(market_run) if ladders else ()),
-    ]
+    return market_run, all_violations(market_run)
+
+
+def all_violations(finished: Run) -> list[Violation]:
+    """Return what any of the checks finds in a run."""
+    others = (found for check in (ignored_actions, wrong_fees, floods, false_alarms) for found in check(finished))
+    return [*violations(finished.scenario.book, finished.events), *others]
+
+
+def mixed_options(seed: int) -> dict[str, bool]:
+    """Return the options that `--mixed` draws for a seed."""
+    random = Random(f"{seed}/mixed")  # noqa: S311 - no secret
+    if random.random() < EDITED_SHARE:
+        return {"edits": True}
+    strategy = random.choice(("", "", "", "", "ladders", "ladders", "portfolios", "voted"))
+    options = ("styles", "breakers", "exits", "actions", "calendar", "checks", "money", "memory")
+    return dict.fromkeys(filter(None, (strategy, *(name for name in options if random.random() < OPTION_SHARE))), True)
 
 
 def show(finished: Run, found: Sequence[Violation]) -> None:
@@ -160,18 +183,20 @@ def main() -> None:
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
     parser.add_argument("--money", action="store_true", help="add currencies, every cost, and prices below zero")
+    parser.add_argument("--memory", action="store_true", help="judge entries by similar trades")
+    parser.add_argument("--mixed", action="store_true", help="let each seed draw its own set of these options")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
-    options = {name: is_on for name, is_on in vars(arguments).items() if name not in ("runs", "seed", "show")}
-    if arguments.edits and sum(options.values()) > 1:
-        parser.error("--edits chooses its own settings; leave out the options that choose others")
+    options = {name: is_on for name, is_on in vars(arguments).items() if name not in ("runs", "seed", "show", "mixed")}
+    if (arguments.edits or arguments.mixed) and sum(options.values()) + arguments.mixed > 1:
+        parser.error("--edits and --mixed choose their own settings; leave out the options that choose others")
     console = Console(width=120)
     counts: Counter[str] = Counter()
     broken: dict[str, list[tuple[int, Violation]]] = defaultdict(list)
     for seed in track(
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
-        finished, found = check_seed(seed, **options)
+        finished, found = check_seed(seed, **(mixed_options(seed) if arguments.mixed else options))
         counts.update(counted(finished.events))
         if arguments.show:
             show(finished, found)

@@ -188,9 +188,9 @@ def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: En
 
 
 def _check_accounts(world: World) -> None:
-    engine, portfolio = world.engine, world.desk.view.portfolio
+    engine, cash = world.engine, world.desk.accounts.cash
     for index, key in enumerate(world.markets):
-        assert portfolio.quantity(index) == owned(world, key), f"positions differ in {key}"
+        assert world.booked(index) == owned(world, key), f"positions differ in {key}"
     for event in world.written(PositionAdjusted):
         assert event.reason != "dust" or _is_dust(world, event.key, -event.quantity), "more than dust was written off"
     for change in world.written(PositionChanged):
@@ -203,7 +203,7 @@ def _check_accounts(world: World) -> None:
         gained -= total(position.cost for position in engine.account.positions.values())
     for event in world.written(PositionAdjusted):
         gained -= event.quantity * event.price * world.markets[event.key].multiplier * (event.reason == "write_off")
-    assert portfolio.cash - PLENTY == gained, f"cash differs: {portfolio.cash - PLENTY}, {gained}"
+    assert cash - PLENTY == gained, f"cash differs: {cash - PLENTY}, {gained}"
 
 
 def _gained_by_own_trades(world: World, rates: dict[str, Decimal]) -> Decimal:

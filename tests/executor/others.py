@@ -78,7 +78,7 @@ class Owner:
 
     def _may_enter(self, key: str) -> bool:
         """Return whether one of the book's entries has not ended."""
-        working = self.world.desk.orders.state.working
+        working = self.world.working()
         entries = (each for each in self.world.orders if isinstance(each, OrderRequested) and not each.reduce_only)
         return any(each.instrument == key and each.id in working for each in entries)
 

@@ -19,11 +19,12 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
-from quorum.schemas.events.control import BookPaused, ClockTicked, KillSwitchPulled
-from quorum.schemas.events.decisions import ConsensusReached, TradeApproved
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled
+from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
+from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Driver, Standby
 from quorum.testkit.venue.direct import DirectVenue
@@ -94,7 +95,7 @@ class Session:
         ladders: bool = False,
         partitions: bool = False,
     ) -> None:
-        """With `exits`, votes open the positions, and the desk manages them. `collars` limit the entries. With
+        """With `exits`, targets open the positions, and the desk manages them. `collars` limit the entries. With
         `others`, the owner uses the account too, or the venue changes its rules, or both. With `ladders`, a rule asks
         for every kind of order, and may remove its stops in a quarter of the sessions. With `partitions`, an executor
         that dies has only lost the log, and its standby works on beside its successors.
@@ -125,7 +126,7 @@ class Session:
         }
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
-            book |= {"strategy": strategy | {"mode": "consensus"}, "models": 3}
+            book |= {"strategy": strategy | {"rule": "external"}}
         self.has_exits, self.trade_rate = exits, 0.002 if ladders else 0.1
         if exits and random.random() < 0.25:  # positions last until their time is up
             book["strategy"] |= {"stop_atr": 3, "target_atr": None}
@@ -184,7 +185,7 @@ class Session:
         check_agreement(world)
         if not self.has_outsiders:
             check_ownership(world)
-            assert not world.desk.orders.state.working, "an order never ended"
+            assert not world.working(), "an order never ended"
             resting = (order.placement.id for order in self.engine.resting.values())
             assert all(name.startswith(OUTSIDERS) for name in resting), "an order was left at the venue"
             assert not any(owned(world, key) for key in world.markets), "the kill switch left a position"
@@ -264,8 +265,8 @@ class Session:
         random, key = self.random, self.random.choice(list(self.world.markets))
         target = random.choice(("long", "long" if self.world.markets[key].kind == "spot" else "short", "flat"))
         if self.has_exits and target != "flat" and random.random() < 0.8:
-            vote: dict[str, Any] = {"question": "q", "confidence": 1.0, "agree": 3, "of": 3, "votes": ()}
-            self.world.tell(ConsensusReached, key, instrument=key, action="BUY" if target == "long" else "SELL", **vote)
+            wanted = Target(instrument=key, legs=(Leg(size=1.0 if target == "long" else -1.0),))
+            self.world.tell(TargetsStated, "book", targets=(wanted,), saw=self.world.desk.seq)
             return
         terms: dict[str, Any] = {"max_quantity": Decimal(random.randint(60, 3000)) / 1000}
         if random.random() < 0.5:
@@ -312,7 +313,7 @@ class Session:
             self._wake_zombie()
         if self._strikes("resends", 0.02):
             world.orders += world.orders[-5:]
-        self._advance_schedules()
+        self._feed_prices()
         world.execute()
         if not self._strikes("lags", 0.5):
             world.journal()
@@ -334,12 +335,11 @@ class Session:
         self.counts["unlogged stops"] += len(self.engine.orders) - before
         self.world.driver = living
 
-    def _advance_schedules(self) -> None:
+    def _feed_prices(self) -> None:
         world = self.world
-        if world.desk.orders.state.schedules or self.has_exits or world.desk.book.code:
+        if world.desk.book.execution.rests or self.has_exits or world.desk.book.code:
             for key, quote in self.engine.quotes.items():
                 world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
-            world.tell(ClockTicked, "book")
 
     def _wake_zombie(self) -> None:
         (zombie, send), living = self.zombies.pop(0), self.world.driver

@@ -61,4 +61,4 @@ def test_a_delisting_ends_the_position_and_its_orders(is_gone: bool) -> None:
         case.change(status="delisted")
     case.tell(ActionTaken, BTC, action="delisting", per_share=110.0)
     case.run(300, 5)
-    assert (status(case), case.desk.orders.state.working) == ((0, [], None), {})
+    assert (status(case), case.working()) == ((0, [], None), {})

@@ -72,7 +72,7 @@ class Stock(World):
         self.run(40, 2)
 
     def position(self) -> Decimal | int:
-        return self.desk.portfolio.state.quantity(0)
+        return self.booked()
 
     def at_venue(self) -> tuple[Any, list[Any]]:
         return self.engine.position(AAA), [(o.left, o.placement.trigger_price) for o in self.engine.open_orders(AAA)]

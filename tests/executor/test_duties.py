@@ -281,9 +281,9 @@ def test_an_order_declared_lost_is_booked_and_protected_if_it_fills() -> None:
     case.faults.inject("delayed", "place", seconds=40)
     case.want("long", max_quantity=D(2), stop_price=90.0)
     case.run(30)
-    assert not case.desk.orders.state.working
+    assert not case.working()
     case.run(60)
-    assert (case.desk.portfolio.state.quantity(0), case.stops()) == (Decimal(2), [(2, 90)])
+    assert (case.booked(), case.stops()) == (Decimal(2), [(2, 90)])
 
 
 def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
@@ -291,7 +291,7 @@ def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:
     case.order()
     case.run(10)
     assert case.last() == "OrderRejected book and venue differ: the book holds 0, the venue 1"
-    assert case.desk.view.open_breaker(0, "no_increase", "flat") == "invariant"
+    assert case.open_breaker() == "invariant"
     case.engine.trade_manually(BTC, "sell", D(1))
     case.run(61)
     case.order("second")

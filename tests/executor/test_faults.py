@@ -20,6 +20,7 @@ from quorum.schemas.events.execution import (
     OrderRequested,
 )
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
+from quorum.schemas.events.targets import Levels
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
@@ -63,7 +64,7 @@ def assert_long(world: World) -> None:
 
 
 def assert_flat(world: World) -> None:
-    assert (owned(world, world.key), world.engine.resting, world.desk.orders.state.working) == (Decimal(0), {}, {})
+    assert (owned(world, world.key), world.engine.resting, world.working()) == (Decimal(0), {}, {})
 
 
 def close(world: World) -> None:
@@ -108,9 +109,10 @@ def test_a_stop_entry_and_a_limit_exit_without_an_answer_trade_once(rig: Rig, wo
 def test_a_limit_exit_rests_at_the_venue_if_there_is_no_stop(rig: Rig, world: World) -> None:
     buy(world)
     stop = next(each for each in world.written(OrderRequested) if each.role == "stop")
-    removal = world.desk.orders.cancel(stop, stop.id, world.desk.orders.state.working[stop.id], REMOVED)
-    assert isinstance(removal, CancelRequested)
-    world.orders.append(removal)
+    world.desk.listed[0].goal.new_levels = Levels(stop=0.0)
+    world.desk.touch_all()
+    world.journal()
+    assert [(each.order, each.reason) for each in world.written(CancelRequested)] == [(stop.id, REMOVED)]
     world.run(3)
     world.want("flat")
     change_last_order(world, order_type="limit", limit_price=Decimal(5100))

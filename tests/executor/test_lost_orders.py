@@ -312,7 +312,7 @@ def test_a_kill_leaves_nothing_whatever_the_executor_has_not_seen(kind: str, uns
     case.run(5)
     case.tell(KillSwitchPulled, "book", operator="ann")
     case.run(15)
-    assert (case.held(), case.engine.resting, case.desk.orders.state.working) == (Decimal(0), {}, {})
+    assert (case.held(), case.engine.resting, case.working()) == (Decimal(0), {}, {})
     assert len(case.engine.fills) == (0 if unseen == "entry" else 2)
 
 

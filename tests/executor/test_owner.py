@@ -41,9 +41,9 @@ def long(kind: str = "spot", owners: int = 0) -> Case:
 def status(case: Case) -> tuple[Any, ...]:
     """Return the book's position, its stops at the venue, and the breaker that halts it."""
     return (
-        case.desk.portfolio.state.quantity(0),
+        case.booked(),
         case.stops(),
-        case.desk.view.open_breaker(0, "no_increase", "flat") or None,
+        case.open_breaker() or None,
     )
 
 
@@ -119,12 +119,12 @@ def test_a_withdrawal_of_the_books_coins_halts_it_until_they_are_written_off() -
     case.transfer("BTC", -3)
     case.run(80)
     assert [status(case), "position" in case.differences()] == [(2, [], "invariant"), True]
-    cash = case.desk.portfolio.state.cash
+    cash = case.desk.accounts.cash
     case.write_off(price=100)
     case.run(30)
-    assert [case.desk.portfolio.state.quantity(0), case.desk.portfolio.state.cash - cash] == [0, 200]
+    assert [case.booked(), case.desk.accounts.cash - cash] == [0, 200]
     assert case.driver
-    assert [case.driver.state.differences, case.desk.orders.state.working] == [{}, {}]
+    assert [case.driver.state.differences, case.working()] == [{}, {}]
 
 
 def test_what_a_withdrawal_leaves_gets_a_stop_and_is_not_sold() -> None:
@@ -169,7 +169,7 @@ def test_a_stop_and_an_exit_do_not_both_trade_when_the_owner_has_just_opened_a_p
 
     vars(case.venue).update(cancel=partial(after_the_owner, cancel), place=partial(after_the_owner, place))
     kill(case)
-    assert [case.held(), case.desk.portfolio.state.quantity(0)] == [5, 0]
+    assert [case.held(), case.booked()] == [5, 0]
 
 
 def test_the_book_pays_only_its_share_of_funding() -> None:

@@ -105,7 +105,7 @@ def test_small_lots_are_sold_together_at_their_stop_or_target(kind: str, price: 
     case = Adding(kind, "limit")
     case.fill_limits(first, *["0.00009"] * 4)
     case.move(price)
-    assert (case.engine.position(BTC), case.dust(), case.desk.orders.state.working) == (D(0), [], {})
+    assert (case.engine.position(BTC), case.dust(), case.working()) == (D(0), [], {})
     assert [order.role for order in case.written(OrderRequested)].count("exit") == 1
     check_agreement(case)
 
@@ -158,7 +158,7 @@ def test_a_perpetual_that_is_too_small_to_close_halts_the_book_at_its_stop() -> 
     case.move(48_900)
     (found,) = case.written(DifferenceFound)
     assert found.text == "the position of 0.00009 has reached its stop, but the venue's minimum order is 0.0001"
-    assert (case.desk.view.open_breaker(0, "no_increase", "flat"), case.dust()) == ("invariant", [])
+    assert (case.open_breaker(), case.dust()) == ("invariant", [])
 
 
 def test_the_alert_about_a_refused_stop_says_how_much_is_closed() -> None:

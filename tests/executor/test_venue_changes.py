@@ -11,6 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
+from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled, WriteOffRequested
@@ -56,7 +57,7 @@ class Case(World):
         self.run(seconds)
 
     def positions(self) -> list[Decimal]:
-        return [self.desk.portfolio.state.quantity(k) for k in (0, 1)]
+        return [self.booked(k) for k in (0, 1)]
 
     def refusals(self) -> int:
         return sum(change.status == "refused" for change in self.written(PlacementChanged))
@@ -160,7 +161,7 @@ def test_trouble_stays_with_its_instrument_which_can_be_written_off(kind: str, t
     case.run(5)
     case.restart()
     case.run(20)
-    assert [case.positions(), case.desk.orders.state.working] == [[0, 0], {}]
+    assert [case.positions(), case.working()] == [[0, 0], {}]
     case.tell(BookResumed, "book", operator="ann")
     case.buy(BTC)
     assert case.positions() == [D("2.345"), 0]
@@ -250,7 +251,7 @@ def test_an_old_write_off_is_refused() -> None:
     now = case.engine.clock()
     terms: dict[str, Any] = {"operator": "ann", "instrument": BTC, "price": D(0)}
     old = WriteOffRequested(id="old", key="book", occurred_at=now - 61 * NS_PER_S, observed_at=now, **terms)
-    assert [getattr(each, "refuses", "") for each in case.desk.apply(old)] == ["old"]
+    assert [getattr(each, "refuses", "") for each in step(case.desk, old)] == ["old"]
 
 
 def test_a_write_off_takes_the_stop_from_a_working_venue_and_is_not_repeated() -> None:

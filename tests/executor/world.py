@@ -10,15 +10,17 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.executor.messages import Request
+from quorum.agents.state.trading import Order
+from quorum.agents.step import step
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.events.control import TradeRequested, WriteOffRequested
+from quorum.schemas.events.control import ClockTicked, TradeRequested, WriteOffRequested
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
-from quorum.strategies.runtime import live
+from quorum.strategies.host.host import Host
 from quorum.streams.executor.driver import Driver
 from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import T0, make_book
@@ -113,7 +115,8 @@ class World:
         """The desk's last price at each approval."""
         risk = {"manual_trades": True} | book.pop("risk", {})
         settings = make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book)
-        self.desk = Desk(replace(settings, accounts={"x": account}), live(settings.code))
+        self.desk = Desk(replace(settings, accounts={"x": account}))
+        self._host = Host(self.desk)
         bar_ns = settings.features.bar_s * NS_PER_S
         for bars in range(4, 0, -1):
             for key in self.markets:
@@ -123,10 +126,13 @@ class World:
         self.restart()
 
     def tell(self, kind: type[Event], key: str, age_ns: int = 0, **fields: Any) -> None:
-        """Apply an input to the desk."""
+        """Apply an input to the desk, and let it decide."""
         self._seq += 1
         at = self.engine.clock() - age_ns
-        self._decide(kind(id=f"input-{self._seq}", key=key, occurred_at=at, observed_at=at, **fields))
+        self.record(kind(id=f"input-{self._seq}", key=key, occurred_at=at, observed_at=at, **fields))
+        if closed := [(self.desk.holdings[key], bar) for bar in self.desk.closed]:
+            self._host.answer(closed, at, self.record)
+        self._decide(at)
 
     def want(self, target: str, key: str = "", **terms: Any) -> None:
         """Have the desk go long, short or flat."""
@@ -158,11 +164,20 @@ class World:
     def write_off(self, key: str = "", price: int = 0) -> None:
         self.tell(WriteOffRequested, "book", operator="ann", instrument=key or self.key, price=Decimal(price))
 
-    def _decide(self, event: Event) -> None:
-        decided = self.desk.apply(event)
+    def _decide(self, now: int) -> None:
+        """Journal the clock ticks that the desk asks for."""
+        for _ in range(MAX_CALLS_AT_ONCE):
+            if self.desk.due > max(now, self.desk.now):
+                return
+            self.record(ClockTicked(id=f"tick-{self.desk.seq}", key="book", occurred_at=now, observed_at=now))
+        raise AssertionError("the desk asks for clock ticks without end")
+
+    def record(self, event: Event) -> None:
+        """Make an event the next entry of the journal."""
+        decided = step(self.desk, replace(event, seq=self.desk.seq + 1))
         self.decisions += decided
         for approval in all_of(TradeApproved, decided):
-            price = self.desk.market.state.prices[self.desk.view.index_of[approval.key]]
+            price = self.desk.holdings[approval.key].market.price
             self.last_prices[approval.id] = Decimal(str(price))
         self.orders += [each for each in decided if isinstance(each, Request)]
 
@@ -173,8 +188,9 @@ class World:
     def journal(self) -> None:
         """Let the desk catch up with `fills`."""
         for event in self.fills[self._journaled :]:
-            self._decide(event)
+            self.record(event)
         self._journaled = len(self.fills)
+        self._decide(self.engine.clock())
 
     def execute(self) -> None:
         """Let the executor, if it lives, do all that is due."""
@@ -192,6 +208,18 @@ class World:
             self.execute()
             self.journal()
             self.advance(step_s)
+
+    def working(self) -> dict[str, Order]:
+        """Return the orders that the desk counts as working."""
+        return {id: x for each in self.desk.listed for id, x in (each.orders.working | each.orders.protective).items()}
+
+    def booked(self, index: int = 0) -> Decimal:
+        """Return the desk's position in an instrument."""
+        return self.desk.listed[index].position.quantity
+
+    def open_breaker(self) -> str:
+        """Return the name of a breaker that is open on the whole book, or an empty string."""
+        return next((name for name, each in self.desk.breakers.constraints.items() if each.source == "breaker"), "")
 
     def written(self, kind: type[E]) -> list[E]:
         return [event for event in (*self.fills, *self.decisions) if isinstance(event, kind)]

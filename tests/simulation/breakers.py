@@ -1,4 +1,4 @@
-"""Gives hostile scenarios more breakers, with random actions and resets, and checks `ask` and `close` from the log."""
+"""Gives hostile scenarios more breakers, with random actions and resets, and checks `close` from the log."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.book.breakers import BREAKERS, Reset
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.control import TradeConfirmed
-from quorum.schemas.events.decisions import BreakerAction, BreakerReset, BreakerTripped, TradeApproved
+from quorum.schemas.events.decisions import BreakerAction, BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
 from tests.simulation.accounts import Violation
 from tests.simulation.hostile import Run, Scenario
@@ -40,7 +39,7 @@ def with_breakers(scenario: Scenario) -> Scenario:
 
 
 def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case per event type
-    """Yield entries that nobody confirmed under `ask`, and positions without a working exit under `close`."""
+    """Yield the positions under `close` that end a moment with neither an exit nor a stop that is filling."""
     actions: dict[tuple[str, str], str] = {}
     held: dict[str, Decimal] = {}
     exits: dict[str, str] = {}
@@ -49,7 +48,9 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
     def is_under(action: str, name: str) -> bool:
         return any(key in (name, run.scenario.book.name) for (_, key), each in actions.items() if each == action)
 
-    for _, group in groupby(run.events, lambda event: event.seq):
+    stops = {each.id for each in run.events if isinstance(each, OrderRequested) and each.role == "stop"}
+    ends_at = run.scenario.frame.observed_at.item(-1)
+    for _, group in groupby((x for x in run.events if x.observed_at <= ends_at), lambda event: event.observed_at):
         events = list(group)
         for event in events:
             match event:
@@ -57,15 +58,16 @@ def ignored_actions(run: Run) -> Iterator[Violation]:  # noqa: C901 # one case p
                     actions[event.rule, event.key] = event.action
                 case BreakerReset():
                     del actions[event.rule, event.key]
-                case TradeApproved(reduce_only=False) if type(events[0]) is not TradeConfirmed:
-                    if is_under("ask", event.key):
-                        yield Violation("unconfirmed", event.observed_at, event.key, "a breaker asks for confirmation")
                 case PositionChanged():
                     held[event.key] = event.quantity
                 case OrderRequested(role="exit"):
                     exits[event.id] = event.key
                     refused.discard(event.key)
                 case OrderFilled(leaves_quantity=0):
+                    exits.pop(event.order, None)
+                case OrderFilled() if event.order in stops:
+                    exits[event.order] = event.key
+                case OrderCanceled() | OrderExpired() | OrderRejected() if event.order in stops:
                     exits.pop(event.order, None)
                 case OrderCanceled() | OrderExpired() | OrderRejected() if event.order in exits:
                     refused.add(exits.pop(event.order))

@@ -39,7 +39,13 @@ from quorum.schemas.events.control import (
     TradeConfirmed,
     TradeRequested,
 )
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, StopApproved, TradeApproved
+from quorum.schemas.events.decisions import (
+    BreakerReset,
+    BreakerTripped,
+    ConfirmationRequested,
+    StopApproved,
+    TradeApproved,
+)
 from quorum.schemas.events.execution import (
     CancelRequested,
     FundingPaid,
@@ -104,8 +110,10 @@ class Checker:
         self.found: list[Violation] = []
         self.bars: dict[tuple[str, int], BarClosed] = {}
         """Bars by instrument and end, as far as they are known: a fill may be journaled before its bar."""
-        self.rule_adds: set[str] = set()
-        """Proposals and approvals of the increases that a rule has asked for, which `max_adds` does not count."""
+        self.gain_adds: set[str] = set()
+        """Proposals of the adds that `max_adds` counts."""
+        self.has_one_size = book.strategy.rule in ("ema_cross", "none")
+        """Whether the strategy only ever asks for a full position."""
         self._intents = Intents(book)
         self._freshness = Freshness()
         self._entries = Entries(book)
@@ -118,7 +126,7 @@ class Checker:
         }
         self._most = self.limits | {name: Decimal(repr(most)) for name, most in book.risk.may_rise_to.items()}
         self._market: list[Event] = []
-        self._decisions: dict[str, Decision] = {}
+        self.decisions: dict[str, Decision] = {}
         self._sized_by: dict[str, Decision] = {}
         self._latest: Decision | None = None
         self._last_fill: dict[str, tuple[int, Decimal]] = {}
@@ -126,7 +134,11 @@ class Checker:
         self._delisted: set[str] = set()
         self._restated: dict[str, tuple[int, Decimal]] = {}
         """Journal position of an instrument's last split or delisting, and the position after it."""
-        self._confirmed: set[str] = set()
+        self._asked: dict[str, ConfirmationRequested] = {}
+        self._confirmed: dict[str, ConfirmationRequested] = {}
+        """By proposal, the confirmations that no approval has used."""
+        self._asking: set[tuple[str, str]] = set()
+        """The open breakers that ask for confirmation, each with its key."""
         self._requests: dict[str, TradeRequested] = {}
         self._realised = ZERO
         self._fills = self._now = 0
@@ -137,7 +149,8 @@ class Checker:
             BreakerTripped: lambda event: self._halt(event.rule, event),
             BreakerReset: lambda event: self._lift((event.rule,), event),
             RulesChanged: self._on_rules,
-            TradeConfirmed: lambda event: self._confirmed.add(event.id),
+            ConfirmationRequested: lambda event: self._asked.update({event.id: event}),
+            TradeConfirmed: self._on_confirmed,
             TradeRequested: lambda event: self._requests.update({event.id: event}),
             TradeApproved: self._on_approved,
             StopApproved: self._on_widened,
@@ -203,10 +216,14 @@ class Checker:
 
     def is_busy(self, instrument: str) -> bool:
         """Return whether an instrument has a working entry or exit, or a schedule that is still running."""
-        if self._entries.is_running(instrument):
+        if self._entries.is_running(instrument, self._now):
             return True
         roles = ("entry", "exit")
         return any(order.left and order.request.role in roles for order in self._orders_on(instrument))
+
+    def is_catching_up(self) -> bool:
+        """Return whether the book works through a backlog, in which it follows no target."""
+        return self._now < self._freshness.old_until
 
     def is_spent(self) -> bool:
         """Return whether no entry can be approved: the daily limit is reached, or equity is not positive."""
@@ -227,11 +244,13 @@ class Checker:
 
     def _halt(self, what: str, event: Event) -> None:
         if isinstance(event, BreakerTripped) and event.action in ("ask", "alert"):
+            self._asking |= {(event.rule, event.key)} if event.action == "ask" else set()
             return
         key = event.key if isinstance(event, BreakerTripped) else self.book.name
         self.halts.append(Halt(what, key, event.observed_at, event.seq))
 
     def _lift(self, what: tuple[str, ...], event: Event) -> None:
+        self._asking.discard((what[0], event.key))
         for halt in self.halts:
             if (
                 halt.end_seq is None
@@ -247,12 +266,16 @@ class Checker:
 
     # Approvals and orders
 
+    def _on_confirmed(self, event: TradeConfirmed) -> None:
+        if (asked := self._asked.pop(event.confirmation, None)) and event.observed_at < asked.expires_at:
+            self._confirmed[asked.proposal] = asked
+
     def _on_approved(self, approval: TradeApproved) -> None:
         decision = Decision(approval, self.accounts.equity(), dict(self.accounts.price), dict(self.limits))
-        self._decisions[approval.id] = decision
+        self.decisions[approval.id] = decision
         if approval.reduce_only:
             return
-        self._latest = decision
+        self._latest, decision.continues = decision, self._entries.continued_by(approval)
         self._approved_today[approval.observed_at // NS_PER_DAY] += 1
         most = self.limits["max_orders_per_day"]
         count = self._approved_today[approval.observed_at // NS_PER_DAY]
@@ -260,13 +283,17 @@ class Checker:
             self._report(
                 "orders a day", approval, approval.instrument, f"approved entry {count} of a day that has {most}"
             )
-        held = self.accounts.quantity[approval.instrument]
-        opened = approval.quantity - (abs(held) if held * (1 if approval.side == "buy" else -1) < 0 else ZERO)
-        notional = opened * approval.price * self.accounts.units[approval.instrument]
-        notional *= self.accounts.rate(approval.instrument)
-        asked = self.limits["confirm_above_notional"]
-        if asked is not None and notional > asked * SLACK and approval.cause not in self._confirmed:
-            self._report("unconfirmed", approval, approval.instrument, f"nobody confirmed a trade of {notional:.2f}")
+        if not decision.continues:
+            self._check_consent(approval)
+
+    def _check_consent(self, approval: TradeApproved) -> None:
+        name, most = approval.instrument, self.limits["confirm_above_notional"]
+        notional = approval.quantity * approval.price * self.accounts.units[name] * self.accounts.rate(name)
+        request, consent = self._requests.get(approval.request), self._confirmed.pop(approval.proposal, None)
+        is_needed = (most is not None and notional > most * SLACK) or (request and request.needs_confirmation)
+        is_given = consent and consent.side == approval.side and approval.quantity <= consent.quantity
+        if not is_given and (is_needed or any(key in (name, self.book.name) for _, key in self._asking)):
+            self._report("unconfirmed", approval, name, f"nobody confirmed a trade of {notional:.2f}")
 
     def _on_widened(self, approval: StopApproved) -> None:
         if self.halted(approval.key):
@@ -276,7 +303,7 @@ class Checker:
             order.widest = min(level, order.widest or level)
 
     def _on_order(self, request: OrderRequested) -> None:
-        decision, name = self._decisions.get(request.approval), request.instrument
+        decision, name = self.decisions.get(request.approval), request.instrument
         others = self._orders_on(name)
         exits = [order for order in others if order.request.role == "exit" and order.left]
         order = Order(request, decision, self.accounts.quantity[name], request.observed_at + self.latency_ns, exits)
@@ -287,17 +314,22 @@ class Checker:
                     other.exits.append(order)
         if decision is None:
             self._report("no approval", request, name, f"no approval {request.approval!r} allows this {request.role}")
-            return
-        if request.role != "entry":
-            if not request.reduce_only:
-                self._report("may open", request, name, f"this {request.role} is not reduce-only")
-            return
-        siblings = [other for other in others if other.request.role == "entry"]
+        elif request.role == "entry":
+            self._check_entry(order, decision, [other for other in others if other.request.role == "entry"])
+        elif not request.reduce_only:
+            self._report("may open", request, name, f"this {request.role} is not reduce-only")
+
+    def _check_entry(self, order: Order, decision: Decision, siblings: list[Order]) -> None:
+        request, name = order.request, order.request.instrument
         asked = sum((o.filled + o.left for o in siblings if o.request.approval == request.approval), request.quantity)
         if asked > decision.approval.quantity or request.side != decision.approval.side:
             approved = f"{decision.approval.side} {decision.approval.quantity}"
             text = f"asked to {request.side} {asked} where {approved} was approved"
             self._report("beyond approval", request, name, text)
+        elif decision.continues:
+            parts = [other for other in siblings if other.first is decision.continues]
+            if sum((each.filled + each.left for each in parts), request.quantity) > parts[0].request.quantity:
+                self._report("beyond approval", request, name, "a schedule asks for more than its first order")
         order.rungs = [other for other in siblings if other.left and other.request.side == request.side]
         order.widest = next((other.widest for other in siblings if other.decision is decision), None)
         for other in order.rungs:
@@ -404,7 +436,7 @@ class Checker:
         if order.cancel_at is not None and over > order.cancel_at:
             self._report("filled after cancel", fill, name, "opened after the order's cancel took effect")
         for other in self.orders.values():
-            stops = other.request.protects == request.id or other.request.approval == request.approval
+            stops = other.request.protects == request.id or other.first is order.first
             if other.request.role == "stop" and stops and other.fills and over > other.fills[0].observed_at:
                 self._report("opened after its stop", fill, name, "opened though the entry's own stop had traded")
 
@@ -434,7 +466,7 @@ class Checker:
             action.restate(order)
         if name in self._last_fill:
             self._last_fill[name] = self._last_fill[name][0], action.price(self._last_fill[name][1])
-        for decision in self._decisions.values():
+        for decision in self.decisions.values():
             if name in decision.prices:
                 decision.prices[name] = action.price(decision.prices[name])
             if decision.approval.instrument == name:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import Decimal
 from typing import TYPE_CHECKING
 
 from quorum.schemas.base import Event
@@ -28,11 +29,9 @@ def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
         if not any(each.request.seq < event.seq and not each.end for each in successors):
             yield "a stop was canceled before the venue had taken its successor"
     elif isinstance(event, TradeProposed):
-        if event.adds and (code := checker.book.strategy.code) and event.reason.startswith(code.file):
-            checker.rule_adds.add(event.id)
+        if event.adds and event.reason.startswith("add "):
+            checker.gain_adds.add(event.id)
     elif isinstance(event, TradeApproved):
-        if event.proposal in checker.rule_adds:
-            checker.rule_adds.add(event.id)
         yield from _of_approval(event, checker)
 
 
@@ -40,15 +39,24 @@ def _of_approval(event: TradeApproved, checker: Checker) -> Iterator[str]:
     held = abs(checker.accounts.quantity[event.instrument])
     if event.exit_kind in PARTIAL_EXITS and (event.quantity > held if event.limit_price else event.quantity >= held):
         yield f"a partial exit closes {event.quantity} of {held}"
-    own = (each for each in checker.orders.values() if (each.request.key, each.request.side) == (event.key, event.side))
-    held += sum(each.left for each in own if each.request.role == "entry")
-    has_stop = event.stop_price or (
-        checker.book.strategy.code and (event.stop_distance or not checker.book.strategy.stop_atr)
-    )
-    if event.adds_to and (event.adds_to != held or not (has_stop or checker.book.has_portfolio)):
+    if event.adds_to:
+        yield from _of_add(event, held, checker)
+
+
+def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[str]:
+    book, orders = checker.book, [each for each in checker.orders.values() if each.request.key == event.key]
+    entries = [each for each in orders if (each.request.role, each.request.side) == ("entry", event.side)]
+    stops = [each for each in orders if each.request.role == "stop" and each.left and each.cancel_at is None]
+    held += sum(each.left for each in entries)
+    if book.strategy.is_hosted and book.strategy.rule != "ema_cross":
+        has_stop = event.stop_price or event.stop_distance or not book.strategy.stop_atr
+    else:
+        has_stop = event.stop_price or not (stops or book.strategy.stop_atr)
+    if event.adds_to != held or not has_stop:
         yield f"an add has no stop, or counts {event.adds_to} where {held} is held or on order"
-    resting = (each for each in checker.orders.values() if each.request.key == event.key and each.left)
-    approvals = {each.request.approval for each in resting if each.cancel_at is None}
-    is_counted = event.adds_to and checker.book.exits.add_every_atr and event.id not in checker.rule_adds
-    if is_counted and len(approvals - checker.rule_adds) > checker.book.exits.max_adds:
-        yield "a position has more adds than max_adds"
+    if event.proposal in checker.gain_adds:
+        adds = {each.first for each in stops if each.first and each.first.approval.proposal in checker.gain_adds}
+        if len(adds | {checker.decisions[event.id].first}) > book.exits.max_adds:
+            yield "a position has more adds than max_adds"
+    elif checker.has_one_size and entries[-1].filled == entries[-1].request.quantity:
+        yield "a position grows although its entry was complete"

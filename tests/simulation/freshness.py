@@ -21,15 +21,15 @@ class Freshness:
     def __init__(self) -> None:
         self.found: list[Violation] = []
         self._priced_at: dict[str, int] = {}
-        self._old_until = 0
+        self.old_until = 0
 
     def process(self, event: Event, checker: Checker) -> None:
         """Process one event after the checker has processed it."""
         if isinstance(event, MARKET):
             self._priced_at[event.key] = event.occurred_at
         elif isinstance(event, BacklogFound):
-            self._old_until = max(self._old_until, event.until)
-        elif isinstance(event, QuestionAsked) and event.observed_at < self._old_until:
+            self.old_until = max(self.old_until, event.until)
+        elif isinstance(event, QuestionAsked) and event.observed_at < self.old_until:
             self._report("asked on a backlog", event, event.instrument, "paid for an answer that is of no use")
         elif isinstance(event, OrderRequested) and event.role == "entry":
             self._check_entry(event, checker)
@@ -41,8 +41,8 @@ class Freshness:
 
     def _check_entry(self, entry: OrderRequested, checker: Checker) -> None:
         name, now = entry.instrument, entry.observed_at
-        if now < self._old_until:
-            behind_s = (self._old_until - now) / NS_PER_S
+        if now < self.old_until:
+            behind_s = (self.old_until - now) / NS_PER_S
             self._report("entry on a backlog", entry, name, f"decided {behind_s:g} s before the book had caught up")
         age_s = trading_time(checker.book, self._priced_at.get(name, 0), now) / NS_PER_S
         most_s = checker.limits["max_price_age_s"]

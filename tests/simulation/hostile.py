@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
-from heapq import heappush
 from math import exp, floor, log10
 from random import Random
 from typing import Any, NamedTuple
@@ -17,7 +16,8 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.common.money import FINEST_TICK
-from quorum.agents.desk import Desk
+from quorum.agents.settings import started
+from quorum.agents.step import step
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Gateway
@@ -26,6 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.execution import ExecutionSettings, Style
 from quorum.schemas.book.exits import ExitSettings, TakeProfit
+from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import (
     BacklogFound,
@@ -42,7 +43,7 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.verdicts import PORTFOLIO, Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPICS
-from quorum.strategies.runtime import REPLAY
+from quorum.strategies.host.host import Host
 from tests.strategies.rules import rule_file
 
 START = 19_723 * NS_PER_DAY  # 2024-01-01
@@ -58,6 +59,8 @@ MODELS = ("m0", "m1", "m2")
 INPUTS = {ClockTicked, BacklogFound, *(kind for topic in TOPICS if topic.is_input for kind in topic.events)}
 """Event types that have their own sequence number in the journal."""
 ACTIONS: tuple[Action, ...] = ("BUY", "BUY", "SELL", "SELL", "HOLD")
+MOST_AT_ONCE = 1_000
+"""Number of events at one instant from which a run counts as endless."""
 SEEN_PRICES = (1e-12, 1e9)
 """Lowest and highest price of a walk, with room for stops and slippage."""
 RESIZING = rule_file(
@@ -353,6 +356,12 @@ class RandomModels:
         )
 
 
+def assert_time_passes(events: Sequence[Event]) -> None:
+    """Fail a run whose desk asks for clock ticks at one instant without end."""
+    is_endless = len(events) > MOST_AT_ONCE and events[-MOST_AT_ONCE].observed_at == events[-1].observed_at
+    assert not is_endless, f"time stands still at {events[-1].observed_at}"
+
+
 class Observer:
     """Log that keeps every event in order and answers most requests to confirm a trade, at random."""
 
@@ -364,6 +373,7 @@ class Observer:
     def journal(self, event: Event) -> None:
         """Append an input event."""
         self.events.append(event)
+        assert_time_passes(self.events)
 
     def derived(self, event: Event) -> None:
         """Append a derived event, and perhaps answer it if it asks for a confirmation."""
@@ -371,16 +381,8 @@ class Observer:
         if isinstance(event, ConfirmationRequested) and self.engine is not None and self._random.random() < 0.8:
             at = event.observed_at + self._random.choice((0, 5, 200, 1000)) * NS_PER_S
             kind = self._random.choice((TradeConfirmed, TradeConfirmed, TradeDeclined))
-            self.engine._push(
-                kind(
-                    id=f"{event.id}/answer",
-                    key=event.book,
-                    occurred_at=at,
-                    observed_at=at,
-                    operator="ann",
-                    confirmation=event.id,
-                )
-            )
+            sender: dict[str, Any] = {"key": event.book, "operator": "ann", "occurred_at": at, "observed_at": at}
+            self.engine._push([kind(id=f"{event.id}/answer", confirmation=event.id, **sender)])
 
 
 def scenario_of(seed: int) -> Scenario:
@@ -498,20 +500,36 @@ def with_exits(scenario: Scenario) -> Scenario:
     return scenario._replace(book=replace(book, exits=exits, strategy=strategy))
 
 
+def with_memory(scenario: Scenario) -> Scenario:
+    """Return a scenario whose entries are judged by similar trades."""
+    rag = RagSettings(min_similar_trades=2, max_trades=5, show_to_models=bool(scenario.book.asked))
+    return scenario._replace(book=replace(scenario.book, rag=rag))
+
+
 def run(scenario: Scenario) -> Run:
     """Replay a scenario to its end."""
     return Run(scenario, list(merged(logged(scenario, RandomModels(scenario.seed)), scenario.frame)))
 
 
-def logged(scenario: Scenario, gateway: Gateway) -> list[Event]:
+def logged(scenario: Scenario, gateway: Gateway, frame_rows: int = 100_000) -> list[Event]:
     """Replay a scenario, and return the events in the order in which they were logged."""
-    observer, book = Observer(scenario.seed), scenario.book
-    engine = observer.engine = Engine(Desk(book, REPLAY), SimulatedExchange(book), gateway, observer)
-    for number, backlog in enumerate(scenario.backlogs):  # entries of the sequencer itself, which no archive contains
-        heappush(engine._pending, (backlog.observed_at, 0, -number, backlog))
-    for _ in engine.run([scenario.frame], scenario.commands):
+    observer, desk, frame = Observer(scenario.seed), started(scenario.book), scenario.frame
+    engine = observer.engine = Engine(desk, Host(desk), SimulatedExchange(desk.book), gateway, observer)
+    inputs = sorted([*scenario.commands, *scenario.backlogs], key=lambda each: each.observed_at)
+    for _ in engine.run((frame.cut(lo, lo + frame_rows) for lo in range(0, len(frame), frame_rows)), inputs):
         pass
     return observer.events
+
+
+def with_restarts(finished: Run, every: int) -> list[Event]:
+    """Return the log that a run's journal alone gives, on a desk that restarts after every so many entries."""
+    desk, log = started(finished.scenario.book), list[Event]()
+    for entry in (event for event in finished.events if type(event) in INPUTS):
+        log += [entry, *step(desk, entry)]
+        if entry.seq % every == 0:
+            saved, desk = desk.snapshot(), started(desk.book)
+            desk.restore(saved)
+    return log
 
 
 def merged(events: Iterable[Event], frame: Frame) -> Iterator[Event]:

@@ -52,6 +52,7 @@ class Call:
     answered: bool = False
     free_bars: int = 0
     """Number of bars since nothing prevents a proposal."""
+    seen_at: int = 0
     too_small_at: int = 0
     """Value of `bars` at the last refusal outside a halt; the next proposal may come up to an hour of bars later."""
     followed: bool = True
@@ -130,7 +131,8 @@ class Intents:
         if not side or is_satisfied or call.answered or is_blocked or not call.followed:
             call.free_bars = 0
             return
-        call.free_bars += 1
+        call.free_bars += bar.observed_at > call.seen_at  # bars that arrive together are decided together
+        call.seen_at = bar.observed_at
         rest = max(1, 60 * NS_PER_MIN // bar.interval_ns) + PATIENCE_BARS
         waits = call.too_small_at and call.bars <= call.too_small_at + rest
         if call.free_bars > PATIENCE_BARS and not waits:
@@ -174,4 +176,6 @@ class Intents:
     @staticmethod
     def _blocked(instrument: str, checker: Checker) -> bool:
         """Return whether a proposal would be refused for a temporary reason."""
-        return checker.halted(instrument) or checker.is_busy(instrument) or checker.is_spent()
+        return (
+            checker.halted(instrument) or checker.is_busy(instrument) or checker.is_spent() or checker.is_catching_up()
+        )

@@ -14,7 +14,7 @@ from tests.simulation.accounts import ZERO
 End = OrderCanceled | OrderExpired | OrderRejected
 
 
-@dataclass
+@dataclass(eq=False)
 class Decision:
     """An approval, with the equity, prices and limits known at that time."""
 
@@ -22,6 +22,13 @@ class Decision:
     equity: Decimal
     prices: dict[str, Decimal]
     limits: dict[str, Decimal | None]
+    continues: Decision | None = None
+    """For a later order of an execution style: the decision on the first."""
+
+    @property
+    def first(self) -> Decision:
+        """The decision that its entry began with."""
+        return self.continues or self
 
     def most(self, limit: str) -> Decimal:
         """Return the amount of money for a limit in percent of equity."""
@@ -51,6 +58,11 @@ class Order:
     """For an entry: the widest stop that risk has approved since its request, times `sign`; -Infinity for none."""
 
     @property
+    def first(self) -> Decision | None:
+        """The decision that its entry began with. All orders of one schedule share it."""
+        return self.decision and self.decision.first
+
+    @property
     def sign(self) -> int:
         """1 for a buy order, -1 for a sell order."""
         return 1 if self.request.side == "buy" else -1
@@ -59,6 +71,11 @@ class Order:
     def left(self) -> Decimal:
         """Quantity that may still fill, as far as the book knows."""
         return ZERO if self.end else max(self.request.quantity - self.filled, ZERO)
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether it is an exit, or a stop that has begun to fill and so goes on at the market."""
+        return self.request.role == "exit" or (self.request.role == "stop" and bool(self.fills))
 
     @property
     def aim(self) -> Decimal:

@@ -170,7 +170,9 @@ class Weights:
         is_large = abs(weight) * checker.accounts.equity() > 10 * self._instruments[name].min_notional
         is_missing = not held and name not in self._asked and is_large and abs(self._lots(name)) > 10
         is_barred = checker.halted(name) or self._is_voted_down(name, 1 if weight > 0 else -1, bar.observed_at)
-        is_idle = (is_unwanted or (is_missing and not is_barred)) and not checker.is_busy(name)
+        is_idle = (is_unwanted or (is_missing and not is_barred)) and not (
+            checker.is_busy(name) or checker.is_catching_up()
+        )
         self._idle[name] = self._idle[name] + 1 if is_idle else 0
         if self._idle[name] == PATIENCE_BARS:
             yield f"{held} are held for a weight of {weight:.4f}, and nothing is done about it"

@@ -20,10 +20,8 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.strategies.runtime import live
 from quorum.streams.desk.bookhost import BookHost
 from tests.simulation.changing import Host, SimulatedRun, run_with_changes
-from tests.simulation.edits import RULES
 from tests.simulation.hostile import scenario_of
 from tests.tiers import sampled
 
@@ -58,7 +56,8 @@ def test_the_seeds_cover_refused_changes_cancels_and_closing_instruments() -> No
     assert sum(simulated.refused for simulated in runs) >= 10
     answers = [each for simulated in runs for each in simulated.answers if each and isinstance(each[0], BookChanged)]
     assert any(isinstance(answer, CancelRequested) for each in answers for answer in each)
-    assert any(isinstance(answer, OrderRequested) for each in answers for answer in each), "an instrument is closed"
+    reasons = {x.reason for run in runs for each in run.answers for x in each if isinstance(x, TradeProposed)}
+    assert "the position must be closed: the instrument is closing" in reasons
     orders = [answer for run in runs for each in run.answers for answer in each if isinstance(answer, OrderRequested)]
     assert any(order.order_type == "limit" for order in orders), "an own rule trades"
 
@@ -68,17 +67,17 @@ def test_replaying_the_journal_in_any_batches_with_restarts_gives_the_same_event
     simulated, random = run_of(seed), Random(seed)
     name = simulated.journal[0].book
     journal = [decode_own(encode(entry)) for entry in simulated.journal]
-    again = RunningBook(name, runtime=live(RULES))
-    assert [[encode(event) for event in again.process([entry])] for entry in journal] == [
+    again = RunningBook(name)
+    assert [[encode(event) for event in again.process(entry)] for entry in journal] == [
         [encode(event) for event in answers] for answers in simulated.answers
     ]
-    host, emitted, lo = BookHost(name, named=RULES), list[bytes](), 0
+    host, emitted, lo = BookHost(name), list[bytes](), 0
     while lo < len(journal):
         hi = lo + random.choice((1, 5, 50))
         emitted += [encode(event) for event in host.feed(journal[lo:hi])]
         lo = hi
         if random.random() < 0.1:
-            saved, host = host.saved(), BookHost(name, named=RULES)
+            saved, host = host.saved(), BookHost(name)
             assert host.restore(saved)
     assert emitted == [encode(event) for answers in simulated.answers for event in answers]
 

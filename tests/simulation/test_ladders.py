@@ -7,14 +7,11 @@ from functools import cache
 import pytest
 
 from benchmarks.hostile import check_seed
-from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import StopApproved
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.strategies.runtime import REPLAY
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Run
+from tests.simulation.hostile import Run, with_restarts
 
 pytestmark = pytest.mark.slow
 
@@ -31,13 +28,7 @@ def checked(seed: int) -> Run:
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_nothing_is_broken_and_single_events_with_restarts_give_the_same_log(seed: int) -> None:
-    scenario, events = checked(seed)
-    desk, log = Desk(scenario.book, REPLAY), list[Event]()
-    for entry in (event for event in events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 17 == 0:
-            desk.restore(desk.snapshot())
-    assert log == events
+    assert with_restarts(checked(seed), every=17) == checked(seed).events
 
 
 def test_routed_stop_entries_on_both_sides_go_to_one_venue() -> None:

@@ -5,13 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
 from quorum.schemas.book.lessons import LessonSettings
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, run, scenario_of, styled_scenario_of
+from tests.simulation.hostile import run, scenario_of, styled_scenario_of, with_restarts
 
 pytestmark = pytest.mark.slow
 
@@ -22,15 +20,9 @@ def test_lessons_hold_in_hostile_markets() -> None:
     reasons: set[str] = set()
     for scenario in (make(seed) for seed in range(3) for make in (scenario_of, styled_scenario_of)):
         book = replace(scenario.book, lessons=EAGER)
-        events = run(scenario._replace(book=book)).events
+        _, events = finished = run(scenario._replace(book=book))
         assert violations(book, events) == []
         assert all(each.side == "buy" or each.reduce_only or each.request for each in all_of(TradeApproved, events))
         reasons |= {each.reason for each in all_of(TradeRejected, events)}
-        desk, log = Desk(book), list[Event]()
-        for entry in (event for event in events if type(event) in INPUTS):
-            log += [entry, *desk.apply(entry)]
-            if entry.seq % 23 == 0:
-                saved, desk = desk.snapshot(), Desk(book)
-                desk.restore(saved)
-        assert log == events
+        assert with_restarts(finished, every=23) == events
     assert "losing pattern" in reasons

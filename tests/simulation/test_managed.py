@@ -8,15 +8,12 @@ from typing import Any, get_args
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
 from quorum.schemas.book.exits import EXITS, ExitSettings, TakeProfit
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import ExitKind, OrderRequested
-from quorum.strategies.runtime import REPLAY
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Run, managed_scenario_of, run
+from tests.simulation.hostile import Run, managed_scenario_of, run, with_restarts
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
@@ -41,16 +38,6 @@ def orders_of(runs: list[Run]) -> list[list[OrderRequested]]:
     return [all_of(OrderRequested, each.events) for each in runs]
 
 
-def one_by_one_with_restarts(bulk: Run) -> list[Event]:
-    desk, log = Desk(bulk.scenario.book, REPLAY), list[Event]()
-    for entry in (event for event in bulk.events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 17 == 0:
-            saved, desk = desk.snapshot(), Desk(bulk.scenario.book, REPLAY)
-            desk.restore(saved)
-    return log
-
-
 @pytest.mark.parametrize("seed", SEEDS)
 def test_no_exit_or_add_breaks_an_invariant(seed: int) -> None:
     scenario, events = came_of(seed)
@@ -60,7 +47,7 @@ def test_no_exit_or_add_breaks_an_invariant(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", sampled(range(15), 3))
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) -> None:
-    assert one_by_one_with_restarts(came_of(seed)) == came_of(seed).events
+    assert with_restarts(came_of(seed), every=17) == came_of(seed).events
 
 
 @pytest.mark.parametrize("setting", EXITS)
@@ -69,7 +56,7 @@ def test_each_exit_of_the_table_keeps_the_invariants_and_survives_restarts(setti
     changed = [each for each, plain in zip(runs, with_only(), strict=True) if orders_of([each]) != orders_of([plain])]
     assert changed, "the exit never acted; add a better setting to VALUES"
     assert [violations(scenario.book, events) for scenario, events in changed] == [[]] * len(changed)
-    assert one_by_one_with_restarts(changed[0]) == changed[0].events
+    assert with_restarts(changed[0], every=17) == changed[0].events
 
 
 @pytest.mark.parametrize("setting", [setting for setting, row in EXITS.items() if row.plans_ahead])

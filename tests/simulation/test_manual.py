@@ -6,15 +6,13 @@ from functools import cache
 
 import pytest
 
-from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import TradeConfirmed, TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Run, run, scenario_of, with_manual_trades
+from tests.simulation.hostile import Run, run, scenario_of, with_manual_trades, with_restarts
 
 pytestmark = pytest.mark.slow
 
@@ -31,15 +29,21 @@ def test_manual_trades_keep_to_the_limits_and_to_their_requests(seed: int) -> No
     scenario, events = came_of(seed)
     assert violations(scenario.book, events) == []
     by_id, causes = {event.id: event for event in events}, {event.cause for event in events}
+    decided, confirmed = {x.proposal for x in events if isinstance(x, TradeApproved | TradeRejected)}, set()
     for event in events:
-        if isinstance(event, TradeRequested | TradeWithdrawn | TradeProposed | TradeConfirmed):
+        if isinstance(event, TradeRequested | TradeWithdrawn | TradeProposed):
             assert event.id in causes, "it was not answered"
+        elif isinstance(event, TradeConfirmed):
+            asked = by_id[event.confirmation]
+            assert isinstance(asked, ConfirmationRequested)
+            assert event.id in causes or asked.proposal in decided, "it was not answered"
+            confirmed.add(asked.request)
         elif isinstance(event, ConfirmationRequested):
             assert decode(encode(event)) == event
         elif isinstance(event, TradeApproved) and event.request:
             request = by_id[event.request]
             assert isinstance(request, TradeRequested)
-            assert not request.needs_confirmation or isinstance(by_id[event.cause], TradeConfirmed)
+            assert not request.needs_confirmation or request.id in confirmed
             if not event.reduce_only:
                 assert event.stop_price or event.stop_distance
                 assert event.quantity <= (request.max_quantity or event.quantity)
@@ -52,7 +56,8 @@ def test_manual_trades_keep_to_the_limits_and_to_their_requests(seed: int) -> No
 def test_the_seeds_cover_each_kind_of_manual_trade() -> None:
     events = [event for seed in SEEDS for event in came_of(seed).events]
     approved = [each for each in all_of(TradeApproved, events) if each.request]
-    assert len({(each.side, each.reduce_only, each.cause == each.proposal) for each in approved}) == 8
+    asked = {each.request for each in all_of(ConfirmationRequested, events)}
+    assert len({(each.side, each.reduce_only, each.request in asked) for each in approved}) == 8
     assert any(each.clamps for each in approved)
     assert "withdrawn" in {each.reason for each in all_of(CancelRequested, events)}
     assert {"withdrawn", "breaker", "declined"} <= {
@@ -62,12 +67,4 @@ def test_the_seeds_cover_each_kind_of_manual_trade() -> None:
 
 @pytest.mark.parametrize("seed", SEEDS[:8])
 def test_one_event_at_a_time_with_restarts_gives_the_same_log(seed: int) -> None:
-    scenario, events = came_of(seed)
-    desk, derived = Desk(scenario.book), list[Event]()
-    for event in events:
-        if type(event) in INPUTS:
-            derived += desk.apply(event)
-        if isinstance(event, TradeRequested | TradeConfirmed):
-            saved, desk = desk.snapshot(), Desk(scenario.book)
-            desk.restore(saved)
-    assert derived == [event for event in events if type(event) not in INPUTS]
+    assert with_restarts(came_of(seed), every=3) == came_of(seed).events

@@ -5,17 +5,14 @@ from __future__ import annotations
 from functools import cache
 
 import pytest
-from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
-from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.checks import check
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Run, run, styled_scenario_of
+from tests.simulation.hostile import Run, run, styled_scenario_of, with_memory, with_restarts
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
@@ -25,9 +22,7 @@ SEEDS = range(16)
 
 @cache
 def came_of(seed: int) -> Run:
-    scenario = styled_scenario_of(seed)
-    rag = RagSettings(min_similar_trades=2, max_trades=5, show_to_models=bool(scenario.book.asked))
-    return run(scenario._replace(book=replace(scenario.book, rag=rag)))
+    return run(with_memory(styled_scenario_of(seed)))
 
 
 def held_back(events: list[Event]) -> set[str]:
@@ -45,14 +40,7 @@ def test_no_entry_passes_the_gate_and_every_invariant_holds(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", sampled(SEEDS, 3))
 def test_single_events_with_restarts_recall_the_same_trades(seed: int) -> None:
-    scenario, events = came_of(seed)
-    desk, log = Desk(scenario.book), list[Event]()
-    for entry in (event for event in events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 23 == 0:
-            saved, desk = desk.snapshot(), Desk(scenario.book)
-            desk.restore(saved)
-    assert log == events
+    assert with_restarts(came_of(seed), every=23) == came_of(seed).events
 
 
 def test_the_seeds_hold_entries_back() -> None:

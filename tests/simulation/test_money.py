@@ -7,11 +7,11 @@ from msgspec.structs import replace
 
 from benchmarks.hostile import check_seed
 from quorum.agents.desk import Desk
+from quorum.agents.step import step
 from quorum.reports.timeline.run_loader import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.checks import check
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
-from quorum.strategies.runtime import REPLAY
 from quorum.streams.paper.account import Offsets, Order, PaperBook
 from tests.reports.timeline.truth import assert_equal
 from tests.simulation import hostile
@@ -44,19 +44,20 @@ def test_exchanged_cash_breaks_no_invariant(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", sampled(range(8), 3))
-def test_single_events_restarts_kernels_and_the_timeline_agree_with_the_scan(seed: int) -> None:
+def test_single_events_restarts_and_the_timeline_agree_with_the_replay(seed: int) -> None:
     finished, _ = check_seed(seed, edits=False, money=True)
     book, events = finished.scenario.book, [each for each in finished.events if each.book]
-    desk, timeline, again = Desk(book, REPLAY), Timeline(book), []
+    desk, timeline, again = Desk(book), Timeline(book), []
     timeline.last_seq = events[-1].seq
     add_events(timeline, events)
     for entry in (each for each in events if type(each) in INPUTS or isinstance(each, MARKET)):
-        again += [entry, *desk.apply(entry)]
+        again += [entry, *step(desk, entry)]
         if entry.seq % 50 == 0:
-            saved, desk = desk.snapshot(), Desk(book, REPLAY)
+            saved, desk = desk.snapshot(), Desk(book)
             desk.restore(saved)
             assert_equal(timeline.state_at(entry.seq), desk)
-        assert desk.view.float_equity() == pytest.approx(float(desk.view.equity()), abs=1e-4)
+        if desk.watches_losses and not (desk.changed or desk.bars_due_at):
+            assert desk.breakers.equity == pytest.approx(float(desk.equity()), abs=1e-4)
     assert again == events
 
 

@@ -8,13 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.risk import Group
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Scenario, run, styled_scenario_of, with_exits
+from tests.simulation.hostile import Scenario, run, styled_scenario_of, with_exits, with_restarts
 from tests.simulation.pretrade import with_checks
 from tests.simulation.sessions import with_calendar
 from tests.simulation.test_styles import came_of
@@ -29,15 +27,9 @@ SEEDS = range(15)
 def test_the_checks_hold_in_bulk_and_event_by_event_with_restarts(
     seed: int, varied: Callable[[Scenario], Scenario]
 ) -> None:
-    scenario, events = run(varied(styled_scenario_of(seed)))
+    scenario, events = finished = run(varied(styled_scenario_of(seed)))
     assert violations(scenario.book, events) == []
-    desk, log = Desk(scenario.book), list[Event]()
-    for entry in (event for event in events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 31 == 0:
-            saved, desk = desk.snapshot(), Desk(scenario.book)
-            desk.restore(saved)
-    assert log == events
+    assert with_restarts(finished, every=31) == events
 
 
 @pytest.mark.parametrize(

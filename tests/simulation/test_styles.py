@@ -8,14 +8,12 @@ from functools import cache
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookPaused
-from quorum.schemas.events.decisions import ScheduleEnded
-from quorum.schemas.events.execution import OrderFilled, OrderRejected, OrderRequested
+from quorum.schemas.events.decisions import TradeApproved, TradeRejected
+from quorum.schemas.events.execution import CancelRequested, OrderExpired, OrderFilled, OrderRejected, OrderRequested
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Run, run, styled_scenario_of
+from tests.simulation.hostile import Run, run, styled_scenario_of, with_restarts
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
@@ -37,20 +35,17 @@ def test_no_style_breaks_a_risk_invariant(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", sampled(range(15), 4))
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) -> None:
-    scenario, events = came_of(seed)
-    desk, log = Desk(scenario.book), list[Event]()
-    for entry in (event for event in events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 7 == 0:
-            saved, desk = desk.snapshot(), Desk(scenario.book)
-            desk.restore(saved)
-    assert log == events
+    assert with_restarts(came_of(seed), every=7) == came_of(seed).events
 
 
 def test_the_seeds_cover_the_ends_of_a_schedule_and_the_fees_of_both_venues() -> None:
     events = [event for seed in SEEDS for event in came_of(seed).events]
-    reasons = {end.reason for end in all_of(ScheduleEnded, events)}
-    assert {"filled", "its time is up", "stale price", "paused"} <= reasons
+    styled = {each.id: each for each in all_of(TradeApproved, events) if each.style}
+    children = {each.id for each in all_of(OrderRequested, events) if each.role == "entry" and each.approval in styled}
+    assert {OrderFilled, OrderExpired} <= {type(each) for each in events if getattr(each, "order", "") in children}
+    assert "paused" in {each.reason for each in all_of(CancelRequested, events) if each.order in children}
+    assert "stale price" in {each.reason for each in all_of(TradeRejected, events)}
+    assert any(each.limit_price is None for each in styled.values()), "a remainder crosses the spread"
     assert any("post-only" in rejection.reason for rejection in all_of(OrderRejected, events))
     assert {fill.key for fill in all_of(OrderFilled, events) if fill.fee < 0} == {"A/USD@y"}
 

@@ -7,17 +7,24 @@ from functools import cache
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
-from quorum.strategies.runtime import REPLAY
 from tests.agents.scene import all_of
 from tests.simulation.breakers import with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Row, Run, Scenario, frame_of, run, scenario_of, styled_scenario_of
+from tests.simulation.hostile import (
+    Row,
+    Run,
+    Scenario,
+    frame_of,
+    run,
+    scenario_of,
+    styled_scenario_of,
+    with_restarts,
+)
 from tests.simulation.portfolios import with_portfolio, with_voted_weights
 from tests.tiers import sampled
 
@@ -48,18 +55,7 @@ def test_no_rebalance_breaks_an_invariant(case: int) -> None:
 
 @pytest.mark.parametrize("case", CASES)
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(case: int) -> None:
-    scenario, events = came_of(case)
-    assert one_by_one(scenario, events) == events
-
-
-def one_by_one(scenario: Scenario, events: list[Event]) -> list[Event]:
-    desk, log = Desk(scenario.book, REPLAY), list[Event]()
-    for entry in (event for event in events if type(event) in INPUTS):
-        log += [entry, *desk.apply(entry)]
-        if entry.seq % 17 == 0:
-            saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
-            desk.restore(saved)
-    return log
+    assert with_restarts(came_of(case), every=17) == came_of(case).events
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -101,7 +97,7 @@ def test_random_votes_on_weights_break_no_invariant_and_survive_restarts(seed: i
     scenario, events = run(with_voted_weights(scenario_of(seed)))
     assert all_of(WeightsWanted, events)
     assert violations(scenario.book, events) == []
-    assert one_by_one(scenario, events) == events
+    assert with_restarts(Run(scenario, events), every=17) == events
 
 
 def test_an_entry_that_a_vote_has_kept_is_ordered_again_if_its_schedule_runs_out() -> None:

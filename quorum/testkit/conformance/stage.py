@@ -26,7 +26,6 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import BOOKS, FILL_TOPICS, JOURNAL, ORDERS, PARTITIONS, PROGRESS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
-from quorum.strategies.runtime import live
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.publisher import CONFIRM_S
@@ -111,7 +110,7 @@ class KafkaStage(Stage):
         self._consumer = Consumer(kafka.consumer("conformance"))
         self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
         request = self._journal(change_request(self._book, "conformance"))
-        for answer in RunningBook(self._book.name, runtime=live(self._book.code)).process([request]):
+        for answer in RunningBook(self._book.name).process(request):
             self._produce(BOOKS, answer, partition=self._partition)
         self._consumer.assign([TopicPartition(name, n, 0) for name in self._topics for n in range(PARTITIONS)])
 

@@ -45,6 +45,7 @@ from quorum.agents.state.voting import Voting
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings
+from quorum.schemas.events.notices import NoticeKind
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
@@ -225,7 +226,7 @@ class Desk:
 
     # Events and time
 
-    def emit(self, kind: type[E], key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
+    def emit(self, kind: type[E], /, key: str, cause: str, **fields: Any) -> E:  # noqa: ANN401
         """Build an event that follows from the present journal entry, and add it to `events`."""
         self.emitted += 1
         id, now = derived_id(cause, self._author, self.emitted), self.now
@@ -248,9 +249,10 @@ class Desk:
         text = text[:MAX_NOTE_CHARS]
         self.emit(AlertRaised, self.book.name, self.cause, severity=severity, text=text, refuses=self.cause)
 
-    def alert(self, severity: str, text: str, key: str = "") -> None:
+    def alert(self, severity: str, text: str, key: str = "", kind: NoticeKind | None = None) -> None:
         """Emit an alert about an instrument, or about the book."""
-        self.emit(AlertRaised, key or self.book.name, self.cause, severity=severity, text=text[:MAX_NOTE_CHARS])
+        key, text = key or self.book.name, text[:MAX_NOTE_CHARS]
+        self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
 
     def touch(self, holding: Holding) -> None:
         """Decide on an instrument again at the end of this moment."""

@@ -299,7 +299,6 @@ TOPICS: tuple[Topic, ...] = (
             decisions.BreakerTripped,
             decisions.BreakerReset,
             decisions.ConfirmationRequested,
-            decisions.ScheduleEnded,
             targets.CheckRequested,
             weights.PortfolioScaled,
             trades.TradesRecalled,

@@ -66,12 +66,12 @@ def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) ->
     tripped = _open(desk, name, holding, _until(desk, name), value)
     if is_new:
         text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.action]}"
-        desk.alert("critical" if tripped.action == "close" else "warning", text, tripped.key)
+        desk.alert("critical" if tripped.action == "close" else "warning", text, tripped.key, "breaker")
 
 
 def halt(desk: Desk, key: str, problem: str) -> None:
     """Block all entries after a fault, until an operator resumes the book. Stops and exits still work."""
-    desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key)
+    desk.alert("critical", f"{key}: {problem}; nothing is opened until an operator resumes the book", key, "invariant")
     if "invariant" not in desk.breakers.constraints:
         _open(desk, "invariant", None, NEVER)
 

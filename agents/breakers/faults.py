@@ -96,8 +96,8 @@ def record_difference(desk: Desk, event: DifferenceFound) -> None:
     if event.halts:
         board.halt(desk, event.key, f"{event.text}. {event.advice.rstrip('.')}")
     else:
-        is_at_risk = event.about != "balance" and event.key in desk.active
-        desk.alert("critical" if is_at_risk else "warning", f"{event.key}: {event.text}. {event.advice}", event.key)
+        severity = "critical" if event.about != "balance" and event.key in desk.active else "warning"
+        desk.alert(severity, f"{event.key}: {event.text}. {event.advice}", event.key, "invariant")
 
 
 def record_owners_trade(desk: Desk, holding: Holding, event: OtherHoldingChanged) -> None:
@@ -107,4 +107,4 @@ def record_owners_trade(desk: Desk, holding: Holding, event: OtherHoldingChanged
             f"{event.key}: someone else has traded {event.quantity}. That counts as the owner's, and the book still"
             f" holds {held}; if it was meant to close the position, run `quorum control write-off`"
         )
-        desk.alert("warning", text, event.key)
+        desk.alert("warning", text, event.key, "invariant")

@@ -28,7 +28,7 @@ def note_answer(desk: Desk) -> None:
     if desk.answers.saw >= desk.answers.bar_seq:
         desk.answers.overdue_at = NEVER
         if SILENT in desk.breakers.constraints:
-            board.reset(desk, SILENT, None, "cooldown")
+            board.reset(desk, SILENT, None, "answered")
             desk.alert("info", "the strategy answers again")
 
 
@@ -36,8 +36,8 @@ def give_up_waiting(desk: Desk) -> None:
     """Block entries until the strategy answers. The exits that it has asked for go on."""
     desk.answers.overdue_at = NEVER
     text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"
-    desk.alert("critical", f"the strategy has not answered the last bar. {text}")
-    board.block(desk, SILENT)
+    desk.alert("critical", f"the strategy has not answered the last bar. {text}", kind="breaker")
+    board.block(desk, SILENT, "the strategy has not answered the last bar; check the log of its process")
 
 
 def record_failure(desk: Desk, event: StrategyFailed) -> None:
@@ -47,7 +47,7 @@ def record_failure(desk: Desk, event: StrategyFailed) -> None:
         f"{event.file}: {event.error}. Open positions keep their stops, but the rule no longer closes them;"
         " apply a corrected file and resume the book, or kill it"
     )
-    desk.alert("critical", text)
+    desk.alert("critical", text, kind="rule")
     board.block(desk, "rule")
 
 
@@ -55,12 +55,15 @@ def record_halt(desk: Desk, event: HaltRequested) -> None:
     """Follow a breaker of the risk file. All its functions share one, so the longest halt counts."""
     if event.is_failure:
         text = "Nothing is opened until you apply a corrected file and resume the book; exits still work"
-        desk.alert("critical", f"{event.reason}. {text}")
+        desk.alert("critical", f"{event.reason}. {text}", kind="rule")
     if (until := event.until or NEVER) > desk.now:
         board.block(desk, "custom_failed" if event.is_failure else "custom", event.reason, until)
 
 
 def catch_up(desk: Desk, backlog: BacklogFound) -> None:
     """Follow no target, and expect none, until the book has caught up after an outage. Working orders stay."""
+    if desk.breakers.catching_up_until <= desk.now < backlog.until:
+        seconds = (backlog.until - desk.now) / NS_PER_S
+        desk.alert("info", f"the book has a backlog of {seconds:,.0f} s, and opens nothing until it has caught up")
     desk.breakers.catching_up_until = until = max(desk.breakers.catching_up_until, backlog.until)
     desk.answers.overdue_at = max(desk.answers.overdue_at, until + ANSWER_WITHIN_NS)

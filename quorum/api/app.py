@@ -25,7 +25,8 @@ FIRST = login, web, overview
 """What the list of runs needs. Each module's `router` has its own prefix, such as /api/v1."""
 LATER = (
     "reference.openapi",
-    *(f"routes.{name}" for name in "books charts inbox predictions commands events trading whatif runs work".split()),
+    *(f"routes.{name}" for name in "books charts inbox predictions commands events targets trading".split()),
+    *(f"routes.{name}" for name in "whatif runs work".split()),
 )
 """These may have their own lifespans."""
 LAZY_FOR_S = 1.5

@@ -17,7 +17,7 @@ from quorum.api.served_books import Sources
 from quorum.schemas.fields import LATEST_NS
 
 RETURNED: list[object] = []
-"""The types that routes return. FastAPI cannot describe them, so `reference/openapi.py` does."""
+"""The types that routes take and return. FastAPI cannot describe them, so `reference/openapi.py` does."""
 _encoder = msgspec.json.Encoder(decimal_format="string", order="deterministic")
 
 
@@ -35,10 +35,18 @@ class OrderedJson(Json):
         return msgspec.json.encode(content)
 
 
-def returns(kind: object) -> dict[str, Any]:
-    """Return the arguments that document a route's response: `@router.get("/books", **returns(Books))`."""
+def returns(kind: object, body: type[msgspec.Struct] | None = None) -> dict[str, Any]:
+    """Return the arguments that document a route's response: `@router.get("/books", **returns(Books))`.
+
+    `body` documents a request that the route decodes itself.
+    """
     RETURNED.append(kind)
-    return {"response_model": None, "response_class": Json, "openapi_extra": {"x-returns": len(RETURNED) - 1}}
+    extra: dict[str, object] = {"x-returns": len(RETURNED) - 1}
+    if body:
+        RETURNED.append(body)
+        schema = {"$ref": f"#/components/schemas/{body.__name__}"}
+        extra["requestBody"] = {"required": True, "content": {"application/json": {"schema": schema}}}
+    return {"response_model": None, "response_class": Json, "openapi_extra": extra}
 
 
 def held(name: str) -> params.Depends:

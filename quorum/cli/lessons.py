@@ -67,7 +67,7 @@ def of_live(name: str) -> History:
     desk = running_desk(name)
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
-    return History(desk.book, cases(desk.memory), list(desk.memory.state.lessons.lessons.values()))
+    return History(desk.book, cases(desk), list(desk.memory.lessons.lessons.values()))
 
 
 def print_history(history: History, *, with_rates: bool) -> None:

@@ -61,6 +61,8 @@ class Projection:
         self.positions: dict[str, accounting.PositionChanged] = {}
         self.orders: dict[str, WorkingOrder] = {}
         self.schedules: dict[str, decisions.TradeApproved] = {}
+        """By instrument: the newest approval of an entry that is sent step by step. Its time may be up."""
+        self.backlog_until = 0
         self.breakers: dict[tuple[str, str], decisions.BreakerTripped] = {}
         """Open breakers, by name and by the instrument or the book that they apply to."""
         self.refusals: dict[str, decisions.TradeRejected] = {}
@@ -161,6 +163,9 @@ class Projection:
     def on_book_resumed(self, event: control.BookResumed) -> None:
         self.halts.clear()
 
+    def on_backlog_found(self, event: control.BacklogFound) -> None:
+        self.backlog_until = max(self.backlog_until, event.until)
+
     # Texts
 
     def on_news_flagged(self, event: decisions.NewsFlagged) -> None:
@@ -176,19 +181,20 @@ class Projection:
         self.confirmations[event.proposal] = event
 
     def on_trade_approved(self, event: decisions.TradeApproved) -> None:
-        self.confirmations.pop(event.proposal, None)
+        self._end_waits(event)
         if not event.reduce_only:
             self.refusals.pop(event.instrument, None)
-        if event.style:
-            self.schedules[event.id] = event
+        if event.style and event.limit_price:
+            self.schedules[event.instrument] = event
         for route in event.routes:
             self.refusals.pop(route.instrument, None)
 
-    def on_schedule_ended(self, event: decisions.ScheduleEnded) -> None:
-        self.schedules.pop(event.approval, None)
+    def _end_waits(self, event: decisions.TradeApproved | decisions.TradeRejected) -> None:
+        self.confirmations = {key: each for key, each in self.confirmations.items() if not each.is_about(event)}
+        self.schedules.pop(event.instrument, None)
 
     def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
-        self.confirmations.pop(event.proposal, None)
+        self._end_waits(event)
         if proposed_again(event.reason) is not When.NOT_REFUSED:
             self.refusals[event.instrument] = event
 
@@ -206,6 +212,8 @@ class Projection:
     def on_cancel_requested(self, event: execution.CancelRequested) -> None:
         if working := self.orders.get(event.order):
             self.orders[event.order] = replace(working, is_canceling=True)
+            if working.order.role == "entry":
+                self.schedules.pop(event.instrument, None)
 
     def on_placement(self, event: PlacementStarted | PlacementChanged) -> None:
         self._placements = self._placements or {}
@@ -224,6 +232,8 @@ class Projection:
                 kept = {entry: known[entry] for entry in guarded if entry in known}
                 self._entry_prices[event.key] = kept | {event.order: event.price}
             filled = add(filled, event.quantity)
+            if working.order.role != "exit" and not event.leaves_quantity:
+                self.schedules.pop(event.key, None)
         if execution.ends_order(event):
             del self.orders[event.order]
         else:

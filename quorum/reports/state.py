@@ -123,7 +123,9 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     instruments: list[InstrumentState]
     orders: list[WorkingOrder]
     schedules: list[TradeApproved]
-    """Entries for which more child orders may follow."""
+    """Entries for which the `execution.style` may send more orders."""
+    catching_up_until: int
+    """End of the backlog that the book is working through; 0 if it has none."""
     breakers: list[BreakerTripped]
     questions: list[OpenQuestion]
     confirmations: list[ConfirmationRequested]

@@ -18,7 +18,6 @@ from quorum.schemas.fields import (
     DecimalLevel,
     DecimalPrice,
     DecimalSize,
-    DecimalSizeOrZero,
     Label,
     Level,
     MarketPrice,
@@ -270,8 +269,7 @@ class Route(Record, frozen=True, kw_only=True):
 class TradeApproved(Event, frozen=True, kw_only=True):
     """Risk approved a trade of this size. `clamps` lists every limit that reduced it.
 
-    `cause` is the proposal or the confirmation. A proposal that reverses a position gets two approvals: one to close it
-    and one to open the new one.
+    `cause` is the proposal. A reversal has two of each: one closes the position, and one opens the new one.
     """
 
     instrument: Name
@@ -295,7 +293,7 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
     style: Label = ""
-    """The execution style, if the entry is sent as child orders. A `ScheduleEnded` then follows the last."""
+    """The execution style, if the entry is sent step by step. Each order has its own approval."""
     routes: Annotated[tuple[Route, ...], FEW] = ()
     """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
     exit_kind: ExitKind | None = None
@@ -311,15 +309,6 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """See `TradeProposed`, also for the next two."""
     stop_pct: DecimalLevel | None = None
     target_pct: DecimalLevel | None = None
-
-
-class ScheduleEnded(Event, frozen=True, kw_only=True):
-    """No more child orders will be sent for an entry. One that is being canceled may still add to `filled`."""
-
-    instrument: Name
-    approval: Name
-    filled: DecimalSizeOrZero
-    reason: Note
 
 
 class TradeRejected(Event, frozen=True, kw_only=True):
@@ -369,7 +358,8 @@ class BreakerReset(Event, frozen=True, kw_only=True):
     """A circuit breaker was reset."""
 
     rule: Breaker
-    reason: Literal["cooldown", "new_day", "operator", "caught_up"]
+    reason: Literal["cooldown", "new_day", "operator", "answered"]
+    """`answered`: a silent strategy answers again."""
     action: BreakerAction = "stop"
     """The action that ends."""
 
@@ -396,3 +386,7 @@ class ConfirmationRequested(Event, frozen=True, kw_only=True):
     """Quantity of the present position that a manual trade closes once it is confirmed."""
     breaker: Label = ""
     """The open breaker that has a person confirm entries, if there is one."""
+
+    def is_about(self, decision: TradeApproved | TradeRejected) -> bool:
+        """Return whether risk's decision is on this trade. The exit of a manual trade has a proposal of its own."""
+        return self.request == decision.request if self.request else self.proposal == decision.proposal

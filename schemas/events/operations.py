@@ -7,7 +7,7 @@ from typing import Annotated
 
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.notices import Severity
+from quorum.schemas.events.notices import NoticeKind, Severity
 from quorum.schemas.fields import FEW, Amount, Blob, Count, Label, Name, Note, Text, TimeOrZero
 
 
@@ -17,7 +17,9 @@ class AlertRaised(Event, frozen=True, kw_only=True):
     severity: Severity
     text: Text
     refuses: Label = ""
-    """Id of the operator's command that was refused; `text` says why."""
+    """Id of the command or the targets that were refused; `text` says why."""
+    kind: NoticeKind | None = None
+    """What a desk's alert is routed as. One of the kind `breaker` only repeats a `BreakerTripped`."""
 
 
 class ProcessingFailed(Event, frozen=True, kw_only=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from quorum.schemas.base import Event, derived_id
+from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
@@ -13,22 +13,12 @@ from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.alerts.outbox import Outbox, notice_of
 from quorum.streams.ops.book_view import trade_of
 
-MAX_ANSWERS = 2_048
-"""Number of an agent's answers to one event that are searched for an alert. A later one has the kind `other`."""
-_KIND_BY_TEXT: tuple[tuple[str, re.Pattern[str], NoticeKind | None], ...] = (
-    ("", re.compile(r"^the budget of "), "budget"),
-    ("", re.compile(r"^calls to \S+ are paused: "), "model"),
-    ("", re.compile(r"^(a fill was not booked: |topic fills has lost records)"), "invariant"),
-    ("risk", re.compile(r"^(paused|resumed|kill switch pulled|limits changed) by "), "other"),
-    ("risk", re.compile(r": the \w+ breaker tripped at \S+( \S+)? [(]limit [^)]+[)] and [a-z ,]+\Z"), None),
-    ("risk", re.compile(r"and resume the book(, or kill it|; exits still work)\Z"), "rule"),
-    ("risk", re.compile(r""), "invariant"),
-)
-"""The agent ("" for a worker), its text, and the kind; the first match counts.
-
-`AlertRaised` has no kind. An alert may quote outside text, so a
-pattern matches only where its author's own words are.
-"""
+_KIND_BY_TEXT: dict[str, NoticeKind] = {
+    "the budget of ": "budget",
+    r"calls to \S+ are paused: ": "model",
+    "a fill was not booked: |topic fills has lost records": "invariant",
+}
+"""How the alerts of workers begin. They may quote outside text, but never at the start."""
 _KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {
     "rolling_loss": ("loss", "critical"),
     "drawdown": ("loss", "critical"),
@@ -37,7 +27,7 @@ _KIND_BY_BREAKER: dict[Breaker, tuple[NoticeKind, Severity]] = {
     "data_gap": ("stale-data", "warning"),
     "model_outage": ("model", "warning"),
     "failed_verdicts": ("model", "warning"),
-    "backlog": ("breaker", "info"),
+    "silent_strategy": ("rule", "critical"),
 }
 
 
@@ -51,15 +41,9 @@ def report(event: Event, outbox: Outbox, now: int) -> None:
 
 def kind_of(alert: AlertRaised) -> NoticeKind | None:
     """Return the kind of an alert, or None if it only repeats a `BreakerTripped`."""
-    kinds = (kind for agent, pattern, kind in _KIND_BY_TEXT if pattern.search(alert.text) and _is_by(alert, agent))
-    return "other" if alert.refuses else next(kinds, "other")
-
-
-def _is_by(alert: AlertRaised, agent: str) -> bool:
-    """Return whether an agent has emitted an alert, as its id proves. Only the alerts of workers have no cause."""
-    if not agent:
-        return not alert.cause
-    return any(alert.id == derived_id(alert.cause, f"{alert.book}/{agent}", n) for n in range(MAX_ANSWERS))
+    if alert.cause:  # only the alerts of workers have none
+        return None if alert.kind == "breaker" else alert.kind or "other"
+    return next((kind for start, kind in _KIND_BY_TEXT.items() if re.match(start, alert.text)), "other")
 
 
 def _notice(event: Event) -> NoticeQueued | None:

@@ -42,13 +42,15 @@ class Outcome(msgspec.Struct, frozen=True):
     """Holdings and orders in the book's instruments that a kill leaves at the venue, because they are the owner's."""
     decided: str = ""
     """What risk has approved of a trade, or that it awaits confirmation or needs no order."""
+    is_undecided: bool = False
+    """Whether a trade still waits for risk. That judges it at the next clock tick at which the book is up to date."""
     obstacles: tuple[str, ...] = ()
     """What keeps the book's executors from closing what is `left`."""
     unknown: str = ""
     """Why the command could not be followed any further. It may have taken effect."""
 
     def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
-        """Add risk's decisions on a request or a confirmation. A rejection beside an approval is of another trade."""
+        """Add risk's decisions on a request or a confirmation. A reversal has one on each of its parts."""
         granted, refused = dict[str, str](), ""
         for each in decisions:
             if isinstance(each, TradeApproved):
@@ -60,7 +62,9 @@ class Outcome(msgspec.Struct, frozen=True):
             elif isinstance(each, TradeRejected):
                 verdict = "does not allow" if isinstance(event, TradeRequested) else "no longer allows"
                 refused = f"risk {verdict} the trade: {each.reason}{f' ({each.limit})' if each.limit else ''}"
-        return msgspec.structs.replace(self, decided="; ".join(granted.values()), refused="" if granted else refused)
+        if not granted:
+            return msgspec.structs.replace(self, refused=refused, is_undecided=not refused)
+        return msgspec.structs.replace(self, decided="; ".join(filter(None, (*granted.values(), refused))))
 
     @property
     def is_processed(self) -> bool:
@@ -72,7 +76,7 @@ class Outcome(msgspec.Struct, frozen=True):
         """Return the last stage that the command has reached."""
         if self.refused:
             return "refused"
-        if not self.is_processed:
+        if self.is_undecided or not self.is_processed:
             return "journaled" if self.seq else "sent"
         return "closing" if self.left else "done"
 
@@ -95,7 +99,8 @@ class Outcome(msgspec.Struct, frozen=True):
                     f"effect once `quorum paper` or a sequencer runs: check `quorum status`{still_open}"
                 )
             case "journaled":
-                why = f"has stopped ({self.stopped})" if self.stopped else f"is at entry {self.taken_seq:,} {after}"
+                why = "has not decided on the trade" if self.is_undecided else f"is at entry {self.taken_seq:,}"
+                why = f"has stopped ({self.stopped})" if self.stopped else f"{why} {after}"
                 advice = still_open or ": nothing has changed yet; if it is urgent, act at the venue"
                 return f"{entry}, but its desk {why}{advice}"
             case "closing":

@@ -23,7 +23,7 @@ from quorum.schemas.events.control import (
     TradeRequested,
     WriteOffRequested,
 )
-from quorum.schemas.events.decisions import TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
@@ -41,7 +41,7 @@ VENUE_S = 3.0
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 records, searched for the answer to a command."""
 MAX_NAMED_ORDERS = 3
-ALERTS = TOPIC_OF[AlertRaised]
+ALERTS, DECISIONS = TOPIC_OF[AlertRaised], TOPIC_OF[TradeRejected]
 FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
 
 
@@ -76,20 +76,22 @@ def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Outc
             elif outcome.is_processed and isinstance(event, WriteOffRequested):
                 held = () if _desk_refusal(event_log, event, seq) else _held(event_log, view, event.instrument)
                 outcome = msgspec.structs.replace(outcome, left=held)
-            if (outcome.is_processed and not outcome.left) or time.monotonic() >= until:
+            if outcome.is_processed:
+                outcome = _answered(event_log, event, outcome)
+            if outcome.status in ("done", "refused") or time.monotonic() >= until:
                 break
             watcher.follow(POLL_S)
-        outcome = _answered(event_log, event, outcome) if outcome.is_processed else outcome
         if outcome.decided and view.reporting:
-            return _with_rejection(event_log, watcher, view, outcome, min(until, time.monotonic() + VENUE_S))
+            return _with_rejection(event_log, watcher, event, outcome, min(until, time.monotonic() + VENUE_S))
         obstacles = tuple(view.venue_problems(time.time_ns()))
         return msgspec.structs.replace(outcome, obstacles=obstacles if outcome.left else ())
 
 
-def _with_rejection(event_log: EventLog, watcher: Watcher, view: BookView, outcome: Outcome, until: float) -> Outcome:
+def _with_rejection(event_log: EventLog, watcher: Watcher, event: Command, outcome: Outcome, until: float) -> Outcome:
     """Wait for the answers to a trade's orders, and add a rejection. It refuses a trade that has no other order."""
-    requests = (each for each in emitted_at(event_log, ORDERS, view.book, outcome.seq) if type(each) is OrderRequested)
-    orders = {each.id for each in requests if each.role in ("entry", "exit")}
+    view, approvals = watcher.overview.books[event.key], {each.id for each in _decisions(event_log, event, outcome)}
+    emitted = emitted_at(event_log, ORDERS, view.book, outcome.seq, outcome.taken_seq)
+    orders = {x.id for x in emitted if type(x) is OrderRequested and x.approval in approvals and not x.protects}
     while not all(watcher.overview.is_answered(view, each) for each in orders) and time.monotonic() < until:
         watcher.follow(POLL_S)
     if view.rejected is None or view.rejected.order not in orders:
@@ -103,11 +105,19 @@ def _answered(event_log: EventLog, event: Command, outcome: Outcome) -> Outcome:
     refused = _desk_refusal(event_log, event, outcome.seq)
     if refused or not isinstance(event, TradeRequested | TradeConfirmed):
         return msgspec.structs.replace(outcome, refused=refused)
-    if isinstance(event, TradeRequested) and (
-        alert := next(_answers(event_log, AlertRaised, event, outcome.seq), None)
-    ):
+    if alert := next(_answers(event_log, AlertRaised, event, outcome.seq), None):
         return msgspec.structs.replace(outcome, decided=alert.text)
-    return outcome.with_decisions(event, emitted_at(event_log, TOPIC_OF[TradeRejected], event.key, outcome.seq))
+    return outcome.with_decisions(event, _decisions(event_log, event, outcome))
+
+
+def _decisions(event_log: EventLog, event: Command, outcome: Outcome) -> list[Event]:
+    """Return risk's decisions so far on the trade that a command has requested or confirmed."""
+    since = list(emitted_at(event_log, DECISIONS, event.key, outcome.seq, outcome.taken_seq))
+    if not isinstance(event, TradeConfirmed):
+        return [each for each in since if getattr(each, "request", "") == event.id]
+    before = emitted_at(event_log, DECISIONS, event.key, 1, outcome.seq)
+    asked = next((x for x in before if isinstance(x, ConfirmationRequested) and x.id == event.confirmation), None)
+    return [x for x in since if asked and isinstance(x, TradeApproved | TradeRejected) and asked.is_about(x)]
 
 
 def _desk_refusal(event_log: EventLog, event: Command, seq: int) -> str:
@@ -115,7 +125,7 @@ def _desk_refusal(event_log: EventLog, event: Command, seq: int) -> str:
     for alert in _answers(event_log, AlertRaised, event, seq):
         if alert.refuses or isinstance(event, TextAccepted | TextRejected):  # these alert only if they come too late
             return alert.text
-    if isinstance(event, TradeDeclined) and not any(_answers(event_log, TradeRejected, event, seq)):
+    if isinstance(event, TradeDeclined) and not any(emitted_at(event_log, DECISIONS, event.key, seq)):
         return f"confirmation {event.confirmation} is not open: it was answered, has lapsed, or is unknown"
     return next((answer.reason for answer in _answers(event_log, BookChangeRefused, event, seq)), "")
 
@@ -126,10 +136,10 @@ def _answers(event_log: EventLog, kind: type[E], event: Command, seq: int) -> It
     return (each for each in emitted if isinstance(each, kind) and each.cause == event.id)
 
 
-def emitted_at(event_log: EventLog, topic: str, book: str, seq: int) -> Iterator[Event]:
-    """Yield the events on a topic that followed from a book's journal entry `seq`."""
+def emitted_at(event_log: EventLog, topic: str, book: str, seq: int, last: int = 0) -> Iterator[Event]:
+    """Yield the events on a topic that followed from a book's journal entry `seq`, or from there to `last`."""
     for own in islice(event_log.newest(topic, book), MAX_ANSWER_BLOCKS):
-        yield from (each for each in own if each.seq == seq)
+        yield from (each for each in own if seq <= each.seq <= max(seq, last))
         if any(0 < each.seq < seq for each in own):
             return
 

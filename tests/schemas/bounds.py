@@ -76,7 +76,7 @@ NUMBERS = {
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """
         QuoteTicked.bid_size QuoteTicked.ask_size BarClosed.volume OrderFilled.leaves_quantity
-        PlacementChanged.filled ScheduleEnded.filled""",
+        PlacementChanged.filled""",
     "notional": "ConfirmationRequested.notional OrderRequested.max_notional TradeApproved.max_notional",
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
@@ -217,7 +217,7 @@ MULTILINE = {
         ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
         TradeDeclined.reason KillSwitchPulled.reason NewsFlagged.claim NewsFlagged.excerpt TradeProposed.reason
-        TradeConfirmed.reason ScheduleEnded.reason
+        TradeConfirmed.reason
         TradeRejected.reason TextAccepted.reason TextRejected.reason RecordRefused.reason
         BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored
         TradeRequested.reason TradeWithdrawn.reason WriteOffRequested.reason UnlockRequested.reason""",
@@ -232,7 +232,7 @@ MAY_BE_EMPTY = """
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency FundingPaid.currency
     Checked.limit Checked.limit_value Checked.value Checked.reason
-    ScheduleEnded.reason Route.excluded TradeApproved.style OrderRequested.replaces
+    Route.excluded TradeApproved.style OrderRequested.replaces
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256

@@ -19,11 +19,11 @@ import msgspec
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.schemas.errors import QuorumError
 
-Scope = Literal["read", "replay", "work", "spend", "propose", "operate", "publish", "execute"]
+Scope = Literal["read", "replay", "work", "spend", "propose", "operate", "publish", "execute", "strategy"]
 Kind = Literal["token", "link", "session"]
 SCOPES: frozenset[Scope] = frozenset(get_args(Scope))
-PERSONAL: frozenset[Scope] = SCOPES - {"publish", "execute"}
-"""What a person in a browser may get. Only programs send prices and fills."""
+PERSONAL: frozenset[Scope] = SCOPES - {"publish", "execute", "strategy"}
+"""What a person in a browser may get. Only programs send prices, fills and targets."""
 USUAL: frozenset[Scope] = PERSONAL - {"spend"}
 """What a login gets unless more is asked for."""
 READ_ONLY: frozenset[Scope] = frozenset({"read"})

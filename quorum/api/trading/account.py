@@ -17,7 +17,6 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import (
     HALTING,
     ConfirmationRequested,
-    ScheduleEnded,
     Target,
     TradeApproved,
     TradeRejected,
@@ -135,23 +134,17 @@ def order_of(timeline: Timeline, request: TradeRequested) -> Order:
     order = partial(Order, id=request.id, instrument=request.instrument, target=request.target)
     if alert := next((each for each in since(AlertRaised) if request.id in (each.refuses, each.cause)), None):
         return order(status="rejected" if alert.refuses else "ended", detail=alert.text)
-    if rejection := next((each for each in since(TradeRejected) if each.request == request.id), None):
+    approvals = {each.id: each for each in since(TradeApproved) if each.request == request.id}
+    rejection = next((each for each in since(TradeRejected) if each.request == request.id), None)
+    if rejection and not approvals:
         limit = f" ({rejection.limit} {rejection.limit_value}".rstrip() + ")" if rejection.limit else ""
         return order(status="rejected", detail=f"Nothing was traded: {rejection.reason}{limit}.")
-    if approvals := {each.id: each for each in since(TradeApproved) if each.request == request.id}:
+    if approvals:
         sent = [each for each in since(OrderRequested) if each.approval in approvals and each.role in ("entry", "exit")]
         legs = [venue_order(timeline, each, each.limit_price) for each in sent]
-        working = {each.id for each in sent if not any(map(ends_order, timeline.answers_to(each.id)))}
-        last, ends = [*approvals.values()][-1], since(ScheduleEnded)
-        is_running = last.style and all(each.approval != last.id for each in ends)
-        handled = {each.approval for each in sent} | {id for each in ends for id in (each.approval, each.cause)}
-        has_entered = last.reduce_only or sum(leg.filled for leg in legs if leg.role == "entry") >= last.quantity
-        has_exited = all(leg.filled >= leg.quantity for leg in legs if leg.role == "exit")
-        status: OrderStatus = "filled" if has_entered and has_exited else "ended"
-        if is_running or working or approvals.keys() - handled:  # orders may be read later than their approvals
-            is_canceling = not is_running and any(each.order in working for each in since(CancelRequested))
-            status = "canceling" if is_canceling else "working"
-        return order(status=status, detail=DETAILS[status], quantity=last.quantity, venue_orders=legs)
+        status = _status(timeline, request, list(approvals.values()), sent)
+        quantity = min(approvals.values(), key=lambda each: each.reduce_only).quantity
+        return order(status=status, detail=DETAILS[status], quantity=quantity, venue_orders=legs)
     if asked := next((each for each in since(ConfirmationRequested) if each.request == request.id), None):
         closes = f" It would close the present position of {asked.closes:f}." if asked.closes else ""
         detail = DETAILS["awaiting_confirmation"] + closes
@@ -159,6 +152,24 @@ def order_of(timeline: Timeline, request: TradeRequested) -> Order:
             status="awaiting_confirmation", detail=detail, quantity=asked.quantity, expires_at=asked.expires_at
         )
     return order(status="pending", detail=DETAILS["pending"])
+
+
+def _status(
+    timeline: Timeline, request: TradeRequested, approvals: list[TradeApproved], sent: list[OrderRequested]
+) -> OrderStatus:
+    """Return how far an approved request has come. Each order takes what those before it have left."""
+    last_seq, answers = timeline.last_seq, {each.id: timeline.answers_to(each.id) for each in sent}
+    if len(sent) < len(approvals) or approvals[-1] in timeline.state_at(last_seq).schedules:
+        return "working"  # orders may be read later than their approvals
+    if working := {id for id, own in answers.items() if not any(map(ends_order, own))}:
+        cancels = timeline.between(request.seq, last_seq, CancelRequested)
+        return "canceling" if any(x.order in working for x in cancels) else "working"
+    newest = {each.role: venue_order(timeline, each, None) for each in sent}
+    lacks_entry = request.target != "flat" and "entry" not in newest
+    if not lacks_entry and all(each.filled >= each.quantity for each in newest.values()):
+        return "filled"
+    is_undecided = timeline.moment_of(answers[sent[-1].id][-1].seq)[1] > last_seq
+    return "working" if is_undecided and (lacks_entry or approvals[-1].style) else "ended"
 
 
 def venue_order(timeline: Timeline, order: OrderRequested, level: Decimal | None) -> VenueOrder:

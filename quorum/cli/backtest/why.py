@@ -45,7 +45,7 @@ def why(
 ) -> None:
     """Explain an order, a verdict, or why a book did not trade.
 
-    An order: the verdicts, the vote, the proposal and the approval behind it, and the venue's response.
+    An order: the verdicts, the vote, the target, the proposal and the approval behind it, and the venue's response.
 
     A verdict: its prompt, reply, cost, vote and outcome. The prompt is rebuilt from the recorded question; exits 1 if
     it differs from what was sent.

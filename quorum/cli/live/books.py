@@ -125,7 +125,7 @@ def show(
     data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     with suppress(BookError):  # the settings of a book whose code is not trusted must still be shown
         desk = running_desk(book)
-        for name, value in desk.view.risk.changes.items() if desk else ():
+        for name, value in desk.breakers.changed_limits.items() if desk else ():
             data_output().write(f"# risk.{name} is {value:g} now, by `quorum control limits`\n")
 
 
@@ -218,7 +218,7 @@ def rename(
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
     desk = running_desk(book)
-    cash = settings.cash if desk is None else desk.view.cash()
+    cash = settings.cash if desk is None else desk.cash()
     try:
         renamed = parse_book(msgspec.to_builtins(settings) | {"name": name, "cash": f"{cash:f}"})
     except BookError as error:

@@ -37,8 +37,9 @@ def token(
     Prints a new bearer token for NAME, and stores only its hash. Every token can read. `replay` adds what-ifs and
     analyses, `work` uploads, books and replays in the workspace, and `spend` calls to paid models; a link has that only
     with `--scope spend`. `propose` adds orders that must pass risk, and `operate` pause, resume, kill, decline and the
-    review of texts. `publish` sends market data and texts, and `execute` an own executor's fills. No token can approve
-    a trade. Without NAME, lists tokens, unused links and browser sessions.
+    review of texts. `publish` sends market data and texts, `execute` an own executor's fills, and `strategy` the
+    targets of books with `strategy.rule: external`. No token can approve a trade. Without NAME, lists tokens, unused
+    links and browser sessions.
 
     A link works once, within 15 minutes, and its session lasts 7 days. Without NAME, the session's commands are yours,
     and signed with your key if you have one. A revocation closes open streams within a second.

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterator
 
 import msgspec
@@ -13,12 +14,18 @@ from quorum.schemas.base import Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.documents import PassagesRetrieved
+from quorum.schemas.events.targets import TargetsStated
+from quorum.schemas.events.weights import PortfolioScaled
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
 MAX_STEPS = 300
 MAX_SEARCHED = 500
 """Number of later events of a type that are searched for an event's effects."""
+MAX_PRICES = 5
+"""Number of instruments whose prices are shown behind one event."""
+_ON_PRICES = frozenset({"drawdown", "daily_loss", "rolling_loss", "flash_move", "fast_move", "spread", "data_gap"})
+"""The breakers that measure prices."""
 _TEXTS = ("news", "tweets")
 _REFERENCES = {
     "order": ("orders",),
@@ -27,7 +34,6 @@ _REFERENCES = {
     "lesson": ("risk-decisions",),
     "proposal": ("proposals",),
     "consensus": ("signals",),
-    "prediction": ("signals", "verdicts"),
 }
 """Fields that name an earlier event, and the topics that it may be in."""
 _NAMES_A_TEXT = decisions.NewsVetted | decisions.NewsDiscarded | control.TextAccepted | control.TextRejected
@@ -39,6 +45,14 @@ _WITHHELD: dict[type[Event], dict[str, object]] = {
 }
 """Fields that are not shown, because they contain a strategy's source or its state."""
 _Vote = decisions.ConsensusReached | decisions.ConsensusFailed
+_Decided = (
+    decisions.TradeProposed
+    | decisions.StopProposed
+    | decisions.BreakerTripped
+    | execution.OrderRequested
+    | execution.CancelRequested
+)
+"""What a clock tick decides because of earlier inputs."""
 _Verdict = verdicts.VerdictGiven | verdicts.VerdictFailed
 
 
@@ -129,12 +143,82 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
         yield timeline.get(event.cause, ("verdict-requests",)) or event.cause
     elif isinstance(event, verdicts.QuestionAsked):
         yield from _cited(timeline, event)
-    elif isinstance(event, decisions.TradeApproved | decisions.TradeRejected):
-        yield from (
-            e for e in timeline.between(event.seq, event.seq, trades.TradesRecalled) if e.cause == event.proposal
-        )
+    else:
+        yield from _behind_trade(timeline, event)
     if TOPIC_OF[type(event)] in DERIVED_TOPICS and (answered := timeline.at(event.seq, event.cause)):
         yield answered  # the clock is no cause worth showing, and is not found
+    yield from _behind_tick(timeline, event)
+    yield from _prices(timeline, event)
+
+
+def _behind_trade(timeline: Timeline, event: Event) -> Iterator[Event]:
+    """Yield the target behind a proposal, or the similar trades and the person's answer behind risk's decision."""
+    if isinstance(event, decisions.TradeProposed):
+        if origin := timeline.get(event.cause, ("signals", "control", "targets")):
+            if event.weight is not None:
+                yield from timeline.between(origin.seq, origin.seq, PortfolioScaled)
+            yield origin
+    elif isinstance(event, decisions.TradeApproved | decisions.TradeRejected):
+        since = (timeline.get(event.request or event.proposal, ("proposals", "control")) or event).seq
+        yield from (x for x in timeline.between(since, event.seq, trades.TradesRecalled) if x.cause == event.proposal)
+        asked = {x.id for x in timeline.between(since, event.seq, decisions.ConfirmationRequested) if x.is_about(event)}
+        yield from (x for x in timeline.between(since, event.seq, control.TradeConfirmed) if x.confirmation in asked)
+        yield from (x for x in timeline.between(since, event.seq, control.TradeDeclined) if x.confirmation in asked)
+
+
+def _is_of_tick(event: Event) -> bool:
+    """Return whether a decision names only the clock tick that has ended its moment."""
+    return isinstance(event, _Decided) and event.cause.startswith(control.clock_id(event.book, event.observed_at))
+
+
+def _behind_tick(timeline: Timeline, event: Event) -> Iterator[Event]:
+    """Yield what has changed in the moment of such a decision."""
+    if _is_of_tick(event):
+        moment = timeline.between(timeline.moment_of(event.seq)[0], event.seq, Event)
+        yield from (each for each in moment if _bears_on(each, event) and not timeline.is_refused(each))
+
+
+def _bears_on(change: Event, decision: Event) -> bool:
+    """Return whether an event can have led to a decision at the end of its moment."""
+    is_related = decision.key in (decision.book, change.key) or change.key == decision.book
+    if isinstance(decision, decisions.BreakerTripped):
+        return is_related and isinstance(change, _MEASURED.get(decision.rule, ()))
+    match change:
+        case TargetsStated():
+            return any(each.instrument == decision.key for each in change.targets)
+        case decisions.BreakerTripped():
+            return is_related and change.action != "alert"
+        case control.TradeRequested():
+            return change.instrument == decision.key
+    return is_related and isinstance(change, _CHANGES_ORDERS)
+
+
+_CHANGES_ORDERS = control.BookPaused, control.KillSwitchPulled, decisions.ConsensusReached, execution.OrderFilled
+_MEASURED: dict[str, type[Event]] = {
+    **dict.fromkeys(("drawdown", "daily_loss", "rolling_loss", "slippage", "invariant"), accounting.PositionChanged),
+    "rejected_orders": execution.OrderRejected,
+    "failed_verdicts": verdicts.VerdictFailed,
+    **dict.fromkeys(("model_outage", "disagreement"), decisions.ConsensusFailed),
+}
+"""What breakers measure besides prices."""
+
+
+def _prices(timeline: Timeline, event: Event) -> Iterator[Event]:
+    """Yield the bars or ticks that a strategy saw, that tripped a breaker, or at which a decision was made."""
+    names, seq = list[str](), event.seq
+    if isinstance(event, TargetsStated):
+        names, seq = [each.instrument for each in event.targets], event.saw or seq
+    elif isinstance(event, decisions.BreakerTripped):
+        if event.rule in _ON_PRICES:
+            names = sorted(timeline.held_at(seq)) if event.key == event.book else [event.key]
+    elif isinstance(event, decisions.TradeProposed) or _is_of_tick(event):
+        names = [event.key]
+    for prices in () if timeline.is_sampled else filter(None, map(timeline.market.get, names[:MAX_PRICES])):
+        row = prices.row_at(seq)
+        if isinstance(event, TargetsStated) and not event.saw:
+            row = bisect_right(range(row + 1), event.bar_end, key=prices.occurred_at) - 1
+        if row >= 0:
+            yield prices.event(row, event.book)
 
 
 def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
@@ -168,6 +252,13 @@ def _effects(timeline: Timeline, event: Event) -> Iterator[Event]:
     yield from (each for each in timeline.between(event.seq, event.seq, Event) if each.cause == event.id)
     if isinstance(event, execution.OrderRequested):
         yield from timeline.answers_to(event.id)
+    if not timeline.is_refused(event):
+        tick = timeline.moment_of(event.seq)[1]
+        yield from (x for x in timeline.between(tick, tick, Event) if _is_of_tick(x) and _bears_on(event, x))
+    if isinstance(event, control.TradeConfirmed | control.TradeDeclined | PortfolioScaled):
+        kinds = decisions.TradeProposed, decisions.TradeApproved, decisions.TradeRejected
+        decided: list[Event] = timeline.after(event.seq - 1, MAX_SEARCHED, kinds)
+        yield from (each for each in decided if event in _behind_trade(timeline, each))
     for kind in _NAMED_BY.get(type(event), ()):
         for later in timeline.after(event.seq - 1, MAX_SEARCHED, (kind,)):
             if later.cause == event.id or event.id in (getattr(later, field, "") for field in _REFERENCES):
@@ -178,6 +269,7 @@ _NAMED_BY: dict[type[Event], tuple[type[Event], ...]] = {
     verdicts.QuestionAsked: (verdicts.VerdictGiven, verdicts.VerdictFailed),
     verdicts.VerdictGiven: (accounting.OutcomeMeasured,),
     decisions.ConsensusReached: (decisions.TradeProposed, accounting.OutcomeMeasured),
+    **dict.fromkeys((TargetsStated, decisions.PositionWanted, control.TradeRequested), (decisions.TradeProposed,)),
     decisions.TradeProposed: (decisions.TradeApproved, decisions.TradeRejected),
     decisions.ConfirmationRequested: (control.TradeConfirmed, control.TradeDeclined),
 }

@@ -6,6 +6,8 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+from msgspec.structs import asdict
+
 from quorum.agents.rollout.record import accuracy_of
 from quorum.agents.state.voting import takes_side
 from quorum.display.formats import moment, number, percent, price, signed, span
@@ -24,6 +26,7 @@ from quorum.schemas.events import (
     operations,
     placements,
     rollout,
+    targets,
     texts,
     trades,
     verdicts,
@@ -147,7 +150,8 @@ def _confirmation(e: decisions.ConfirmationRequested) -> str:
 
 
 def _breaker(e: decisions.BreakerTripped) -> str:
-    until = f"{moment(e.until)} UTC" if e.until else "an operator resumes the book"
+    awaited = "the strategy answers" if e.rule == "silent_strategy" else "an operator resumes the book"
+    until = f"{moment(e.until)} UTC" if e.until else awaited
     effect = EFFECTS[e.action] + ("; it stays open" if e.action == "alert" else "")
     return _with(f"The {_words(e.rule)} breaker tripped{measured(e)} and {effect} until {until}", e.reason)
 
@@ -192,6 +196,25 @@ def _wanted(e: decisions.PositionWanted) -> str:
     return _with(f"The rule wants {e.instrument} {side}", e.reason)
 
 
+def describe_target(target: targets.Target, unit: targets.Unit) -> str:
+    """Return what a strategy wants to hold of one instrument."""
+    legs = "; ".join(_leg(each, unit) for each in target.legs) or "as it is"
+    return f"{target.instrument} {legs}" + (f", until {moment(target.until)} UTC" if target.until else "")
+
+
+def _leg(leg: targets.Leg, unit: targets.Unit) -> str:
+    whole = "equity" if unit == "weight" else "a full position"
+    size = f"{'long' if leg.size > 0 else 'short'} with {100 * abs(leg.size):.4g} % of {whole}" if leg.size else "flat"
+    terms = {"limit": leg.limit, "trigger": leg.trigger} | (asdict(leg.levels) if leg.levels else {})
+    return ", ".join([size, *(f"{name} {value:.10g}" for name, value in terms.items() if value is not None)])
+
+
+def _stated(e: targets.TargetsStated) -> str:
+    if len(e.targets) != 1:
+        return f"The strategy stated targets for {len(e.targets):,} instruments"
+    return f"The strategy's target is {describe_target(e.targets[0], e.unit)}"
+
+
 def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), most: int = 5) -> str:
     """Return the largest weights of a portfolio."""
     largest = sorted(filter(weights.get, weights), key=lambda name: -abs(weights[name]))
@@ -201,8 +224,6 @@ def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), mos
 
 
 def _scaled(e: PortfolioScaled) -> str:
-    if e.waits:
-        return f"The increases wait until the reductions have made room under {e.limit}"
     return f"Risk scaled the {e.of} to {100 * e.scale:.4g} % for {e.limit}" if e.limit else f"The {e.of} fit all limits"
 
 
@@ -241,6 +262,13 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"{e.model} has {accuracy_of(e.performance)} in {e.performance.outcomes:,} outcomes"
     ),
     rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
+    targets.TargetsStated: _stated,
+    targets.CheckRequested: lambda e: f"The risk file is asked whether to {e.side} {e.key} for {number(e.notional)}",
+    targets.EntryChecked: lambda e: _with(
+        f"The risk file checked an entry in {e.key}",
+        ", ".join(f"{x.check} allows {number(x.notional)}" for x in e.caps),
+    ),
+    control.BacklogFound: lambda e: f"The book has a backlog up to {moment(e.until)} UTC",
     decisions.PositionWanted: _wanted,
     WeightsWanted: lambda e: f"The portfolio wants {describe_weights(e.weights)}",
     IncreasesProposed: lambda e: f"Proposal to open or enlarge {len(e.quantities):,} of the portfolio's positions",
@@ -249,7 +277,6 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.TradeApproved: _approval,
     decisions.StopProposed: lambda e: f"The rule wanted a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
     decisions.StopApproved: lambda e: f"Risk allowed a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
-    decisions.ScheduleEnded: lambda e: f"The entry in {e.instrument} ended with a quantity of {e.filled:f}: {e.reason}",
     decisions.TradeRejected: _rejection,
     decisions.ConfirmationRequested: _confirmation,
     decisions.BreakerTripped: _breaker,

@@ -1,7 +1,8 @@
 """Explains why an order was placed, following ids from the order back to what the models were shown.
 
 order -> approval (with its clamps) -> proposal -> consensus (with its votes) -> verdicts -> questions. The questions
-contain the texts and prices and cite their ids. A log is read once for any number of orders.
+contain the texts and prices and cite their ids. The proposal also leads to the strategy's target.
+A log is read once for any number of orders.
 """
 
 from __future__ import annotations
@@ -15,8 +16,16 @@ import msgspec
 from quorum.reports.explain.describe import describe_vote, one_line
 from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
+from quorum.schemas.events.decisions import (
+    ConsensusFailed,
+    ConsensusReached,
+    PositionWanted,
+    TradeApproved,
+    TradeProposed,
+    Vote,
+)
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import (
     QuestionAsked,
@@ -50,6 +59,8 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     """Answers of the venue, in order."""
     approval: TradeApproved | None = None
     proposal: TradeProposed | None = None
+    stated: TargetsStated | None = None
+    """The strategy's answer that the proposal follows."""
     recalled: TradesRecalled | None = None
     consensus: Signal | None = None
     verdicts: tuple[Answer, ...] = ()
@@ -73,11 +84,18 @@ def explain(run_dir: Path, order_id: str) -> Evidence:
         venue=tuple(each for each in run.events(JOURNAL, *get_args(OrderAnswer)) if each.order == order_id),
         approval=next(iter(trail.approvals), None),
         proposal=next(iter(trail.proposals), None),
+        stated=next((_stated(run, each.cause) for each in trail.proposals), None),
         recalled=next((each for each in run.events("risk-decisions", TradesRecalled) if each.cause in entries), None),
         consensus=next(iter(trail.signals), None),
         verdicts=tuple(trail.answers),
         requests=tuple(requests[each.request_id] for each in trail.answers if each.request_id in requests),
     )
+
+
+def _stated(run: RunDir, cause: str) -> TargetsStated | None:
+    """Return the targets behind a proposal's cause. A turn to another side stands between the two."""
+    id = turn.cause if (turn := run.pick("signals", [cause], PositionWanted).get(cause)) else cause
+    return run.pick(JOURNAL, [id], TargetsStated).get(id)
 
 
 class Trail(NamedTuple):

@@ -13,6 +13,7 @@ from quorum.reports.explain.describe import (
     describe_check,
     describe_neighbour,
     describe_route,
+    describe_target,
     describe_vote,
     describe_weights,
     one_line,
@@ -20,6 +21,7 @@ from quorum.reports.explain.describe import (
 from quorum.reports.explain.evidence import Answer, Evidence, Signal
 from quorum.reports.explain.verdict import Call, Cited, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, PricePart, TextPart, VerdictGiven
 
 INDENT = "  "
@@ -59,10 +61,11 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         yield from _block(f"verdict {answer.id}", _answer_lines(answer))
     if evidence.consensus:
         yield from _block(f"vote {evidence.consensus.id}", _signal_lines(evidence.consensus))
+    if evidence.stated:
+        yield from _block(f"target {evidence.stated.id}", _target_lines(evidence.stated, evidence.order.instrument))
     for name in ("proposal", "approval", "order"):
         event = getattr(evidence, name)
-        if event is not None:
-            yield from _block(f"{name} {event.id}", _fields(event))
+        yield from _block(f"{name} {event.id}", _fields(event)) if event else ()
     if evidence.recalled:
         yield from _block(describe(evidence.recalled), list(map(describe_neighbour, evidence.recalled.neighbours)))
     if evidence.approval and evidence.approval.routes:
@@ -71,6 +74,14 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         yield from _block("checks passed", list(map(describe_check, evidence.approval.checks)))
     for event in evidence.venue:
         yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
+
+
+def _target_lines(stated: TargetsStated, instrument: str) -> list[str]:
+    """Return what the strategy saw and wanted. After a roll or with routing, its target names another instrument."""
+    own = [each for each in stated.targets if each.instrument == instrument] or stated.targets
+    entry = f" (journal entry {stated.saw:,})" if stated.saw else ""
+    saw = f"after the prices up to {moment(stated.bar_end or stated.occurred_at)} UTC{entry}"
+    return [saw, *(describe_target(each, stated.unit) for each in own)]
 
 
 def why_not_lines(found: WhyNot) -> Iterator[str]:

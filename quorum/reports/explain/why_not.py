@@ -34,7 +34,9 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.parts import SIDES
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
@@ -78,7 +80,7 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
         if only and instrument.id != only:
             continue
         obstacles = [*_halts(book, state, instrument, held), *_data(timeline, state, held)]
-        if book.has_portfolio:
+        if _has_weights(timeline, seq):
             obstacles += [*_busy(timeline, state, held), *_weights(timeline, book, state, held)]
         elif busy := [trade for k in listings for trade in _busy(timeline, state, state.instruments[k])]:
             obstacles += busy
@@ -86,6 +88,7 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
             obstacles.append(Obstacle("venue", f"It is traded on the signal of {lead}.", setting="execution.route"))
         else:
             obstacles += [*_signals(timeline, book, instrument, held), *_setbacks(timeline, book, state, held)]
+        obstacles += _waits(timeline, book, state, held)
         if not obstacles and seq == timeline.last_seq and instrument.id in timeline.locked:
             obstacles.append(Obstacle("position", "A side is locked until a new signal, or until you unlock it."))
         found[instrument.id] = obstacles or [_waiting_for_rule(book, instrument, held)]
@@ -110,6 +113,9 @@ def _halts(book: Book, state: BookState, instrument: Instrument, held: Instrumen
         yield Obstacle("halt", f"The book has stopped: {state.failure}.")
     if state.halt:
         yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
+    if state.catching_up_until:
+        until = moment(state.catching_up_until)
+        yield Obstacle("halt", f"The book has a backlog up to {until} UTC, and opens nothing until it has caught up.")
     if held.is_delisted:
         yield Obstacle("halt", "The instrument is delisted.")
     yield from _of_instrument(book, state, instrument)
@@ -163,17 +169,26 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
         if working.order.instrument == held.instrument and working.order.role in ("entry", "exit"):
             then = "It waits for a fill." if working.is_accepted else "The venue has not accepted it yet."
             yield _shown_by("venue", working.order, then)
-    if held.quantity and not timeline.book_at(state.seq).has_portfolio:
+    if held.quantity and not _has_weights(timeline, state.seq):
         side = "long" if held.quantity > 0 else "short"
         book = timeline.book_at(state.seq)
-        adds = (
-            "does not add to a position" if isinstance(book.strategy.rule, str) else "adds only if its rule wants more"
-        )
+        adds = "adds only if its rule wants more" if _has_own_rule(book) else "does not add to a position"
         adds = "adds only as `exits` says" if book.exits.add_every_atr else adds
         sentence = f"The book is already {side} {abs(held.quantity):f}, and it {adds}."
         if _is_manual(timeline, timeline.get(held.position_event)):
             sentence += " This is a manual trade, so the strategy waits until it is closed."
         yield Obstacle("position", sentence, held.position_event)
+
+
+def _has_own_rule(book: Book) -> bool:
+    return book.strategy.code is not None or book.strategy.rule == "external"
+
+
+def _has_weights(timeline: Timeline, seq: int) -> bool:
+    """Return whether the strategy is a portfolio. Another program shows that only by its targets."""
+    book = timeline.book_at(seq)
+    stated = timeline.up_to(seq, 1, (TargetsStated,)) if book.strategy.rule == "external" else ()
+    return book.has_portfolio or any(each.unit == "weight" for each in stated)
 
 
 def _is_manual(timeline: Timeline, change: Event | None) -> bool:
@@ -193,7 +208,7 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
     if strategy.mode != "advisory" and not voted:
         yield _no_vote(book, held)
     overrides = strategy.mode == "override" and signal and voted and signal.confidence >= strategy.override_confidence
-    if not isinstance(strategy.rule, str) and not overrides:
+    if _has_own_rule(book) and not overrides:
         if wanted is None:
             yield Obstacle("rule", "The rule has not answered yet, or is still warming up.", setting="strategy.rule")
         elif not ruled:
@@ -238,6 +253,15 @@ def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentS
         yield _shown_by("risk", held.refusal, "That was the last attempt.", setting_of(held.refusal.limit))
 
 
+def _waits(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+    """Yield what holds an entry back without a rejection: targets that were refused, or an open question."""
+    for stated in filter(timeline.is_refused, timeline.up_to(state.seq, 1, (TargetsStated,))):
+        yield from (_shown_by("rule", each) for each in timeline.between(stated.seq, stated.seq, AlertRaised))
+    if book.waits_for_votes and held.wanted and held.wanted.position and not held.quantity:
+        for asked in (each for each in state.questions if each.instrument == held.instrument):
+            yield Obstacle("vote", "An entry at the market waits for the vote on this bar.", asked.request)
+
+
 def _no_vote(book: Book, held: InstrumentState) -> Obstacle:
     last = held.signal or held.last_vote
     if last is None:
@@ -267,7 +291,7 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
         if order.role == "entry" and last.observed_at > retried_by:
             manual = "A manual trade is not tried again. " if _is_manual(timeline, last) else ""
             yield _shown_by("venue", last, f"{manual}The strategy may wait up to an hour before its next entry.")
-    elif (_ends_signal(order) or _is_manual(timeline, last)) and (last.seq > grounds.seq if grounds else is_advisory):
+    elif (_ends_signal(order) or _is_manual(timeline, last)) and (last.seq >= grounds.seq if grounds else is_advisory):
         until = "the rule turns" if is_advisory else "the next vote"
         closed = f"The {order.purpose} closed the last position at {moment(last.observed_at)} UTC."
         yield Obstacle("position", f"{closed} The book stays off that side until {until}.", last.id)
@@ -286,7 +310,7 @@ def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int
 
 
 def _waiting_for_rule(book: Book, instrument: Instrument, held: InstrumentState) -> Obstacle:
-    """Return the condition that is left. The log has no events of the EMA cross, so this states what it requires."""
+    """Return the condition that is left. For the EMA cross, it states what that requires."""
     signal = held.signal
     if book.strategy.rule != "ema_cross":
         return Obstacle("rule", "Nothing in the log blocks an entry. The book decides again when the next bar closes.")

@@ -14,7 +14,6 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import Rates
 from quorum.agents.common.rejections import MAX_LAG_NS
-from quorum.reports.measures.price_samples import spread_grids
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
@@ -156,6 +155,16 @@ def _nearest_in_time(first: Ints, second: Ints, since: int) -> tuple[int, int]:
     return int(own[row]), int(others[row, column])
 
 
+def spread_times(book: Book, future: Instrument) -> set[int]:
+    """Return when the spread to the next contract is sampled: the last 30 bars before the roll, and 96 hours.
+
+    A contract that trades thinly may have no price near the roll, and the hours reach across a long weekend.
+    """
+    bar_ns = book.features.bar_s * NS_PER_S
+    grids = (bar_ns, 30), (3_600 * NS_PER_S, 96 if bar_ns < NS_PER_DAY else 0)
+    return {future.closes_at - step * n for step, count in grids for n in range(count + 1)}
+
+
 def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: Book) -> tuple[Ints, Floats]:
     """Return an instrument's prices, continued by those of the futures that it rolls to, adjusted by their ratio."""
     none = np.empty(0, np.int64), np.empty(0)
@@ -167,8 +176,7 @@ def _rolled(first: Instrument, prices: Mapping[str, tuple[Ints, Floats]], book: 
         if len(at) == 0:
             at, value = next_at[bought:], price[bought:]
         elif len(price):
-            since = held.closes_at - max(step * count for step, count in spread_grids(book.features.bar_s * NS_PER_S))
-            old, new = _nearest_in_time(at, next_at[: bought + 1], since)
+            old, new = _nearest_in_time(at, next_at[: bought + 1], min(spread_times(book, held)))
             taken = max(bought, int(next_at.searchsorted(at[-1], "right")))
             if price[new] > 0:
                 at, value = np.append(at, next_at[taken:]), np.append(value, price[taken:] * value[old] / price[new])

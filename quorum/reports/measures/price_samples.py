@@ -16,9 +16,10 @@ import pyarrow.parquet as pq
 from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
+from quorum.reports.measures.curves import spread_times
 from quorum.reports.measures.instrument_rows import ByInstrument
 from quorum.reports.measures.late_bars import LateBars
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.storage.rundir import Prices
 from quorum.storage.spool import Column
@@ -49,8 +50,7 @@ class PriceSampler:
     def __init__(self, book: Book) -> None:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
-        grids, rolls = spread_grids(book.features.bar_s * NS_PER_S), (x for x in book.instruments if x.roll_to)
-        cuts = {each.closes_at - step * n for each in rolls for step, count in grids for n in range(count + 1)}
+        cuts = {at for each in book.instruments if each.roll_to for at in spread_times(book, each)}
         self._every_ns, self._cuts = book.mark_every_min * NS_PER_MIN, np.array([*sorted(cuts), NEVER], np.int64)
         self._late_bars = LateBars(book)
         self._samples = [Column[Any](typecode) for typecode in "hqd"]
@@ -117,11 +117,3 @@ class PriceSampler:
             table, path, compression=coded, use_dictionary=[*coded], write_statistics=False, store_schema=False
         )
         return {name: found[name] for name in sorted(found) if len(found[name][0])}
-
-
-SPREAD_BARS, SPREAD_HOURS = 30, 96
-
-
-def spread_grids(bar_ns: int) -> tuple[tuple[int, int], ...]:
-    """Return when the spread is measured before a roll: steps in ns, each with the number of times that it is taken."""
-    return (bar_ns, SPREAD_BARS), (60 * NS_PER_MIN, SPREAD_HOURS if bar_ns < NS_PER_DAY else 0)

@@ -23,6 +23,7 @@ from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
@@ -136,6 +137,8 @@ class Holdings:
 
 IDLE_SHARE = 0.1
 """Share of a run, at its end, that refusals must last for the book to count as stopped by them."""
+SCALED_BELOW, CUT_BELOW = 0.99, Decimal("0.9")
+"""Shares of a portfolio's weights, and of an increase, below which a limit's effect is reported."""
 REASONS_NAMED = 3
 """Maximum number of refusal reasons in a sentence, most frequent first."""
 
@@ -182,6 +185,8 @@ class TradingWatch:
         self.waited = self.unheld = 0
         """Numbers of rebalances whose increases waited, and of weights that had no position by the next rebalance."""
         self._weights: dict[str, float] = {}
+        self._has_waited, self._cut_by = False, set[str]()
+        """What has been counted for the present rebalance."""
         self.holdings: dict[str, Holdings] = defaultdict(partial(Holdings, Scratch()))
         self.actions: dict[str, list[ActionApplied]] = {}
         """Corporate actions by instrument."""
@@ -250,11 +255,10 @@ class TradingWatch:
     def on_weights_wanted(self, event: WeightsWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
         self.unheld += len(self._weights.keys() - event.held.keys())
-        self._weights = event.weights
+        self._weights, self._has_waited, self._cut_by = event.weights, False, set()
 
     def on_portfolio_scaled(self, event: PortfolioScaled) -> None:
-        self.waited += event.waits
-        if not event.waits and event.scale < {"weights": 0.99, "increases": 0.9}[event.of]:
+        if event.scale < SCALED_BELOW:
             self.scaled[event.limit] += 1
 
     def on_alert_raised(self, event: AlertRaised) -> None:
@@ -267,15 +271,22 @@ class TradingWatch:
         self.holdings[event.instrument].approve(event)
         if not event.reduce_only:
             self.refused.clear()
-            limits = [clamp.limit for clamp in event.clamps]
-            self.crowded_out += "max_exposure_pct" in limits
-            self.capped += "max_position_pct" in limits
+        for clamp in event.clamps:
+            if not self._weights:
+                self.crowded_out += clamp.limit == "max_exposure_pct"
+                self.capped += clamp.limit == "max_position_pct"
+            elif clamp.after < CUT_BELOW * clamp.before and clamp.limit in NUMERIC_LIMITS:
+                self.scaled[clamp.limit] += clamp.limit not in self._cut_by
+                self._cut_by.add(clamp.limit)
 
     def on_trade_rejected(self, event: TradeRejected) -> None:
         when = proposed_again(event.reason)
-        if event.adds or (event.limit and when not in (When.EXIT, When.OTHER_BARS, When.NOT_REFUSED)):
+        if event.adds or (event.limit and when not in (When.EXIT, When.NOT_REFUSED)):
             self.denied[event.limit or event.reason] += 1
-        if when in (When.NOT_REFUSED, When.VOTE):
+        if when is When.EXIT and self._weights:
+            self.waited, self._has_waited = self.waited + (not self._has_waited), True
+            return
+        if when is When.NOT_REFUSED:
             return
         if not self.refused:
             self._refused_from = event.observed_at
@@ -296,6 +307,8 @@ class TradingWatch:
                 yield _Halt(command.observed_at, f"{by} pulled the kill switch, and nobody resumed the book")
 
     def _why_tripped(self, trip: BreakerTripped) -> str:
+        if trip.rule == "silent_strategy":
+            return "its strategy stopped answering"
         if any(each.id == trip.cause for each in self._forced):
             why = "the venue closed a position by force"
         elif trip.rule == "invariant":

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.rollout.stages import successor_of
 from quorum.agents.rollout.record import TrackRecord, accuracy_of
+from quorum.agents.rollout.stages import incumbent_of, objection_to, successor_of, trials_of
 from quorum.display.formats import moment
 from quorum.reports.explain.describe import STAGES, describe
 from quorum.schemas.book.book import Book
@@ -113,15 +113,15 @@ def _y_of(accuracy: float) -> int:
 
 def live_candidates(desk: Desk) -> list[Status]:
     """Return the status of every candidate of a running book."""
-    trials = desk.rollout.state.trials
+    trials = trials_of(desk)
     full = {model for model, trial in trials.items() if trial.stage == "full"}
     return [
         Status(
             model=model,
-            incumbent=desk.rollout.incumbent(model),
+            incumbent=incumbent_of(desk, model),
             stage=trial.stage,
             performance=trial.record.performance(),
-            objection=desk.rollout.objection(model),
+            objection=objection_to(desk, model),
             successor=successor_of(desk.book, model, full),
         )
         for model, trial in trials.items()

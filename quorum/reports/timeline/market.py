@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_right
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
+from numpy.typing import NDArray
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
 from quorum.reports.candles import Candles, Shares, candle_of, joined
@@ -94,13 +95,11 @@ class Prices:
         """Return when the event in a row occurred, in ns."""
         return int(self._ints.item(OCCURRED_AT, row))
 
-    def bar_ns(self, row: int) -> int:
-        """Return the length of the bar in a row; 0 for a tick."""
-        return int(self._floats.item(INTERVAL_NS, row)) if self._ints.item(KIND, row) == BAR else 0
-
-    def moments(self, rows: Ints) -> Ints:
-        """Return when the events in some rows occurred, in ns."""
-        return np.asarray(self._ints[OCCURRED_AT, rows])
+    def is_awaited(self, rows: Ints, moments: Ints) -> NDArray[np.bool_]:
+        """Return whether some rows are bars of a live feed whose successors end by these times."""
+        ended_at, length = self._ints[OCCURRED_AT, rows], self._floats[INTERVAL_NS, rows]
+        is_live_bar = (self._ints[KIND, rows] == BAR) & (self._ints[OBSERVED_AT, rows] > ended_at)
+        return np.asarray(is_live_bar & (ended_at < moments) & (moments - ended_at < 2 * length))
 
     def event(self, row: int, book: str) -> Event:
         """Return the event in a row, with the id that Quorum's own feeds would give it."""
@@ -145,21 +144,31 @@ class Exposure(NamedTuple):
     """The pairs that convert it into the book's currency, and whether each is inverse."""
 
 
+class Lasting(NamedTuple):
+    """The market events after which time has passed, from the journal entry `after` on."""
+
+    after: int
+    seqs: Ints
+    moments: Ints
+    """When the newest price had occurred by then."""
+    ends: Ints
+    """When a price or a position changed next."""
+
+
 class Market(dict[str, Prices]):
     """Prices by instrument. An instrument without market data has no entry."""
 
     def __init__(self) -> None:
         self.series: Mapping[str, Published] = {}
         """The published numbers of a run's archive."""
-        self._seqs, self._times, self._moments, self._latest = (array("q", [0]) for _ in range(4))
+        self._seqs, self._times, self._latest = (array("q", [0]) for _ in range(3))
         """Of the events of all instruments, so that no search depends on how many those are. `_latest` is the running
-        maximum of the moments."""
+        maximum of their `occurred_at`."""
 
     def extend(self, frame: Frame, seqs: Ints, bar_ns: int) -> None:
         """Append a frame whose rows have these journal positions."""
         self._seqs.frombytes(seqs.astype(np.int64).tobytes())
         self._times.frombytes(frame.observed_at.tobytes())
-        self._moments.frombytes(frame.occurred_at.tobytes())
         self._latest.frombytes(np.maximum.accumulate(np.maximum(frame.occurred_at, self._latest[-1])).tobytes())
         self.series, order = frame.series, frame.instrument.argsort(kind="stable")
         ends = np.bincount(frame.instrument).cumsum()
@@ -173,7 +182,7 @@ class Market(dict[str, Prices]):
     def forget_before(self, seq: int) -> None:
         """Drop the events before a journal position, except those that set the prices there."""
         old = slice(1, bisect_right(self._seqs, seq) - 1)
-        del self._seqs[old], self._times[old], self._moments[old], self._latest[old]
+        del self._seqs[old], self._times[old], self._latest[old]
         for prices in self.values():
             prices.forget_before(seq)
 
@@ -207,65 +216,45 @@ class Market(dict[str, Prices]):
         """Return when the last market event up to a journal position was observed, or 0."""
         return self._times[bisect_right(self._seqs, seq, 1) - 1]
 
-    def moment_at(self, seq: int) -> int:
-        """Return the latest time at which a market event up to a journal position occurred, or 0."""
-        return self._latest[bisect_right(self._seqs, seq, 1) - 1]
+    def lasting(self, after: int, until: int, began_at: int, ends_at: int) -> Lasting | None:
+        """Return the prices between two journal entries that have lasted for any time; None if there are none.
 
-    def is_checked(self, held: Iterable[str], after: int, until: int) -> bool:
-        """Return whether prices between two journal entries begin a new moment, or complete one for all of `held`."""
-        lo, hi = bisect_right(self._seqs, after, 1) - 1, bisect_right(self._seqs, until, 1) - 1
-        if lo >= hi or self._latest[lo] < self._latest[hi]:
-            return lo < hi
-        now, known = min(self._moments[lo + 1 : hi + 1]), (self[name] for name in held if name in self)
-        return all(each.occurred_at(each.row_at(until)) >= now for each in known)
+        Those at `after` count from `began_at`, and those at `until` up to `ends_at`.
+        """
+        span = slice(bisect_right(self._seqs, after, 1) - 1, bisect_right(self._seqs, until, 1))
+        times = self._times[span]
+        times[0] = max(times[0], began_at)
+        if max(times[-1], ends_at) <= times[0]:
+            return None
+        times.append(ends_at)
+        at = np.asarray(times)
+        lasts = at[1:] > at[:-1]
+        return Lasting(after, np.asarray(self._seqs[span])[lasts], np.asarray(self._latest[span])[lasts], at[1:][lasts])
 
     def highest_value(
-        self,
-        exposures: Sequence[Exposure],
-        last: Mapping[str, float],
-        after: int,
-        until: int,
-        unfilled: Collection[int],
-        ended_moment: int,
-    ) -> float | None:
-        """Return the highest value of positions at the prices between two journal entries; None if there are none.
+        self, exposures: Sequence[Exposure], last: Mapping[str, float], lasting: Lasting, grace_ns: int
+    ) -> float:
+        """Return the highest value of positions, as `agents.breakers.losses` counts it; -inf if it counts none.
 
-        It counts the values that the drawdown breaker checks; see `agents.scan.rows.check`. `last` has the
-        prices at `after` that a corporate action may have restated, and `unfilled` the moments that lack a fill.
-        `ended_moment` is as in `FillsState`.
+        `last` has the first prices, if a corporate action may have restated them. A moment does not count while a
+        position's bar is missing, for up to `grace_ns`.
         """
         held = {each.instrument for each in exposures if each.instrument}
-        needed = held.union(pair for each in exposures for pair, _ in each.pairs)
-        spans = {name: (self[name].row_at(after) + 1, self[name].row_at(until) + 1) for name in needed if name in self}
-        lo, hi = bisect_right(self._seqs, after, 1), bisect_right(self._seqs, until, 1)
-        if lo >= hi or not all(spans.get(name, (0, 0))[0] for name in needed):
-            return None
-        if not (exposures or unfilled):
-            return 0.0
-        if len(self) == 1 and not unfilled and not exposures[0].pairs:
-            [(exposure, name, _)] = exposures
-            return float((exposure * self[name].prices[slice(*spans[name])]).max())
-        seqs, times = np.array(self._seqs[lo:hi]), np.array(self._moments[lo - 1 : hi])
-        latest = np.array(self._latest[lo - 1 : hi - 1])
-        is_later = (times[1:] > latest) & (latest != ended_moment)
-        matters = (times[1:] != times[:-1]) | (seqs == seqs[0])  # others repeat a value, unless they are needed prices
-        for name in needed:
-            matters[seqs.searchsorted(self[name].seqs[slice(*spans[name])])] = True
-        seqs, before, times, is_later = (each[matters] for each in (seqs, times[:-1], times[1:], is_later))
-        prices: dict[str, Any] = {"": 1.0}  # with each row, and before it
-        is_whole, both = ~np.isin(times, [*unfilled]), np.stack((seqs, seqs - 1))
-        for name in needed:
-            give_way()
-            rows = self[name].seqs.searchsorted(both, "right") - 1
-            is_whole &= (self[name].moments(rows[0]) >= times) | (name not in held)
+        prices: dict[str, Any] = {"": 1.0}
+        values = np.zeros(len(lasting.seqs))
+        for name in held.union(pair for each in exposures for pair, _ in each.pairs):
+            if name not in self or (first := self[name].row_at(lasting.after)) < 0:
+                return -np.inf
+            rows = self[name].seqs.searchsorted(lasting.seqs, "right") - 1
             prices[name] = self[name].prices[rows]
             if name in last:
-                prices[name][rows < spans[name][0]] = last[name]
-        values = np.zeros((2, len(seqs)))
+                prices[name][rows == first] = last[name]
+            if name in held and len(self) > 1:
+                is_recent = lasting.ends - lasting.moments <= grace_ns
+                values[is_recent & self[name].is_awaited(rows, lasting.moments)] = -np.inf
         for amount, name, pairs in exposures:
             value = amount * prices[name]
             for pair, is_inverse in pairs:
                 value = value / prices[pair] if is_inverse else value * prices[pair]
             values += value
-        checked = np.append(values[0, is_whole], values[1, is_later & (~is_whole | np.isin(before, [*unfilled]))])
-        return float(checked.max()) if len(checked) else None
+        return float(values.max())

@@ -34,7 +34,7 @@ from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.predictions import PositionPredicted
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import (
     QuestionAsked,
@@ -52,14 +52,14 @@ CHECKPOINT_EVENTS = 256
 RECENT_HEADS = 16
 BULKY = (
     *(TweetPosted, NewsPublished, NewsVetted, NewsDiscarded, NewsFlagged),
-    *(QuestionAsked, VerdictGiven, VerdictFailed, PositionPredicted, PassagesRequested, PassagesRetrieved),
+    *(QuestionAsked, VerdictGiven, VerdictFailed, PassagesRequested, PassagesRetrieved),
 )
 """Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
 OLD_PERIODS = 2_000
 """Number of equal periods whose lowest and highest equity stay in memory once the marks are on the shelf."""
 _FLOW = ("books", "portfolio", "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "alerts")
 _STAGE = {kind: _FLOW.index(topic) + 1 if topic in DERIVED_TOPICS else 0 for kind, topic in TOPIC_OF.items()}
-_BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "actions", "series", "news", "tweets")
+_BY_TRUST = (*_FLOW, *"journal control fills targets verdicts funding actions series news tweets".split())
 """Ids are unique within a topic only. A tweet that claims the id of an order must not be taken for it."""
 seq_of = attrgetter("seq")
 
@@ -135,6 +135,8 @@ class Timeline:
             if type(event) is ClockTicked:
                 self._clock_seqs.append(event.seq)
                 self._clock_times.append(event.observed_at)
+            elif type(event) is TargetsStated and not event.targets:
+                continue  # a live strategy answers every bar
             elif self.get(event.id, (TOPIC_OF[type(event)],)) is None:
                 self._insert(event)
 
@@ -158,8 +160,6 @@ class Timeline:
         """Append market data with its journal positions."""
         self.market.extend(frame, seqs, self.book.features.bar_s * NS_PER_S)
         self._drop_checkpoints(seqs.item(0))
-        while self._heads and self.time_at(self._heads[-1][0]) >= self.time_at(seqs.item(0)):
-            self._heads.pop()  # prices of the same instant count together for the highest equity
 
     def _drop_checkpoints(self, seq: int) -> None:
         self._last_state = None
@@ -250,8 +250,8 @@ class Timeline:
         return [*(self._shelf.answers_to(order) if self._shelf else ()), *self._answers.get(order, ())]
 
     def is_refused(self, event: Event) -> bool:
-        """Return whether an event is a command that the book refused."""
-        return isinstance(event, Command) and f"{event.seq}/{event.id}" in self._refused
+        """Return whether an event is a command, or a strategy's answer, that the book refused."""
+        return isinstance(event, (Command, TargetsStated)) and f"{event.seq}/{event.id}" in self._refused
 
     # Time
 
@@ -280,6 +280,16 @@ class Timeline:
     def _clock_at(self, seq: int) -> int:
         ticks = bisect_right(self._clock_seqs, seq)
         return self._clock_times[ticks - 1] if ticks else 0
+
+    def moment_of(self, seq: int) -> tuple[int, int]:
+        """Return the first journal entry that is decided together with this one, and the clock tick that decides.
+
+        The tick is `NEVER` if it has yet to come. Where the ticks are not known, an entry stands alone.
+        """
+        ticks, before = self._clock_seqs, bisect_left(self._clock_seqs, seq)
+        if seq < self.first_seq or not self.has_votes:
+            return seq, seq
+        return ticks[before - 1] + 1 if before else self.first_seq, ticks[before] if before < len(ticks) else NEVER
 
     def seq_at(self, at: int) -> int:
         """Return the last journal entry observed up to a time, or the first entry if there is none."""

@@ -8,11 +8,11 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
+from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.common.actions import with_levels
 from quorum.agents.common.bars import grace_ns
 from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.common.changes import permitted, surviving
-from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
 from quorum.agents.common.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
 from quorum.agents.common.rates import Rates, converted, unrealised_pnl
@@ -24,10 +24,10 @@ from quorum.reports.timeline.market import Exposure, Market
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, verdicts
+from quorum.schemas.events import accounting, control, decisions, lifecycle, verdicts
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.predictions import PredictionExpired
 from quorum.schemas.events.rollout import ModelStageChanged
+from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.events.verdicts import PORTFOLIO
 
 decoded_book = lru_cache(maxsize=64)(book_of)
@@ -45,10 +45,8 @@ class Valuation:
         self._balances: dict[str, Decimal] = {}
         self._follow_instruments()
         self._actions: dict[str, ActionApplied] = {}
-        self._fills_at: dict[str, int] = {}
-        """Like `FillsState.expected_at`."""
-        self._ended_moment = -1
-        """Like `FillsState.ended_moment`."""
+        self._booked_at = 0
+        """When anything but a price has last changed equity."""
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -66,10 +64,9 @@ class Valuation:
         """Apply the next event of the log. Leave out commands that the book refused."""
         if event.observed_at > self._midnight:
             self._begin_day(event.observed_at)
-        if self._fills_at:
-            self._end_waits(event)
         if isinstance(event, _MOVES_EQUITY):
-            self.track_peak(event.seq)
+            self.track_peak(event.seq, event.observed_at)
+            self._booked_at = event.observed_at
         if handler := _HANDLERS.get(type(event)):
             handler(self, event)
         if isinstance(event, accounting.PositionChanged):
@@ -97,10 +94,10 @@ class Valuation:
             return self._rates.worth(self._balances, self._pairs_at(seq))
         return self._projection.cash or ZERO
 
-    def track_peak(self, seq: int) -> None:
-        """Update the highest equity with the prices up to a journal entry."""
-        if not self._market.is_checked(self._projection.positions, self._peak_seq, seq):
-            self._peak_seq = seq
+    def track_peak(self, seq: int, ends_at: int = 0) -> None:
+        """Update the highest equity with the moments that have ended by a journal entry, or at `ends_at`."""
+        lasting, self._peak_seq = self._market.lasting(self._peak_seq, seq, self._booked_at, ends_at), seq
+        if lasting is None:
             return
         held = [
             Exposure(float(self._units(name)), name, self._pairs.get(self._currency.get(name, ""), ()))
@@ -108,21 +105,13 @@ class Valuation:
         ]
         held += [Exposure(float(self._balances.get(name, 0)), "", pairs) for name, pairs in self._pairs.items()]
         last = {
-            name: self._price(name, self._peak_seq) or 0.0
+            name: self._price(name, lasting.after) or 0.0
             for name in self._projection.positions
             if name in self._actions
         }
-        highest = self._market.highest_value(
-            [each for each in held if each.amount],
-            last,
-            self._peak_seq,
-            seq,
-            {*self._fills_at.values()},
-            self._ended_moment,
-        )
-        self._peak_seq = seq
-        if highest is not None:
-            self._peak = max(self._peak, float(self._balances.get(self.book.currency, self._cash(seq))) + highest)
+        grace = grace_ns(self.book.features.bar_s)
+        highest = self._market.highest_value([each for each in held if each.amount], last, lasting, grace)
+        self._peak = max(self._peak, float(self._balances.get(self.book.currency, self._cash(seq))) + highest)
 
     def _begin_day(self, now: int) -> None:
         began = (now - 1) // NS_PER_DAY * NS_PER_DAY  # the bar that closes at midnight belongs to the day before
@@ -166,9 +155,9 @@ class Valuation:
     def state(self, seq: int, now: int, clock: int) -> BookState:
         """Advance to a journal entry with no further events before it, and return the state there.
 
-        `now` is the time of that entry, `clock` that of the last clock tick, which is when votes expire.
+        `now` is the time of that entry, `clock` that of the last clock tick.
         """
-        self._expire_signals(clock)
+        self._expire_signals(now)
         if now > self._midnight:
             self._begin_day(now)
         self.track_peak(seq)
@@ -189,7 +178,7 @@ class Valuation:
             equity=plain(equity),
             pnl=plain(pnl),
             pnl_today=projection.profit_today(pnl) or ZERO,
-            drawdown_pct=max(0.0, fall_pct.plain(float(equity), self._peak)),  # not worth loading numba
+            drawdown_pct=max(0.0, fall_pct(float(equity), self._peak)),
             max_drawdown_pct=book.breakers.max_drawdown_pct,
             model_cost_today_usd=self._cost_usd,
             model_budget_today_usd=book.budget.per_day_usd,
@@ -199,7 +188,8 @@ class Valuation:
             orders=projection.working_orders({each.id: each.tick_size for each in self.book.instruments}),
             breakers=list(projection.breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
-            schedules=list(projection.schedules.values()),
+            schedules=[each for each in projection.schedules.values() if clock < each.expires_at],
+            catching_up_until=projection.backlog_until if now < projection.backlog_until else 0,
             confirmations=list(projection.confirmations.values()),
             flagged=[each for each in projection.flagged.values() if each.expires_at >= now],
         )
@@ -317,50 +307,10 @@ class Valuation:
     def on_position_wanted(self, event: decisions.PositionWanted) -> None:
         self._wanted[event.instrument] = event
 
-    def on_prediction_expired(self, event: PredictionExpired) -> None:
-        self._wanted.pop(event.key, None)
-
-    def on_rule_failed(self, event: decisions.RuleFailed) -> None:
+    def on_strategy_failed(self, event: StrategyFailed) -> None:
         self._wanted.clear()
 
-    # The highest equity. As in `risk.breakers.fills`, a moment counts only once its fills are in.
-
-    def on_trade_approved(self, event: decisions.TradeApproved) -> None:
-        prices, rests = self._market.get(event.key), event.limit_price or event.trigger_price or event.style
-        if rests or not prices or len(self._clocks) == 1 or self.book.breakers.max_drawdown_pct is None:
-            return
-        if (row := prices.row_at(event.seq)) >= 0 and (bar_ns := prices.bar_ns(row)):
-            self.track_peak(event.seq)
-            self._fills_at[event.key] = self._clocks[event.key].after(prices.occurred_at(row), bar_ns)
-
-    def on_order_answered(
-        self, event: execution.OrderFilled | execution.OrderCanceled | execution.OrderExpired | execution.OrderRejected
-    ) -> None:
-        if type(event) is execution.OrderFilled and len(self._clocks) > 1:
-            self._end_moment(event)
-        if event.key in self._fills_at and not self._has_unfilled(event.key, event.order):
-            self.track_peak(event.seq)
-            if (self._market.priced_at(event.key, event.seq) or 0) < self._fills_at[event.key]:
-                del self._fills_at[event.key]
-
-    def _end_moment(self, fill: Event) -> None:
-        has_paused = self._market.time_at(fill.seq) < fill.observed_at - grace_ns(self.book.features.bar_s)
-        if has_paused and self._ended_moment != (moment := self._market.moment_at(fill.seq)):
-            self.track_peak(fill.seq)
-            self._peak, self._ended_moment = max(self._peak, float(self.equity(fill.seq))), moment
-
-    def _has_unfilled(self, instrument: str, but: str) -> bool:
-        orders = (each.order for id, each in self._projection.orders.items() if id != but and not each.filled)
-        return any(each.instrument == instrument and each.order_type == "market" for each in orders)
-
-    def _end_waits(self, event: Event) -> None:
-        """Count the moments whose fills are overdue, before a later one changes equity."""
-        overdue = event.observed_at - grace_ns(self.book.features.bar_s)
-        if over := [at for at in self._fills_at.values() if at < overdue]:
-            self.track_peak(event.seq)
-            self._fills_at = {name: at for name, at in self._fills_at.items() if at >= overdue}
-            if {self._market.priced_at(name, event.seq) for name in self._projection.positions} <= {max(over)}:
-                self._peak = max(self._peak, float(self.equity(event.seq)))
+    # Equity
 
     def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
         if event.rule == "drawdown" and event.reason != "operator":

@@ -1,0 +1,115 @@
+"""`POST /books/{book}/targets`: lets a program in any language be the strategy of a live book."""
+
+from __future__ import annotations
+
+import asyncio
+import secrets
+import time
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Annotated, Literal
+
+import msgspec
+from fastapi import APIRouter, HTTPException, Request
+
+from quorum.api.route_helpers import BookId, Caller, Json, Served, held, needs, returns
+from quorum.api.routes.events import Sender
+from quorum.api.routes.trading import UNANSWERED, Wait
+from quorum.schemas.checks import check
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import QuorumError, RefusedError
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import Target, TargetsStated, Unit
+from quorum.schemas.fields import Count, Percentage, Time
+
+if TYPE_CHECKING:
+    from quorum.streams.event_log import EventLog
+    from quorum.streams.ops.live_timelines import Follower
+
+router = APIRouter(prefix="/api/v1/books/{book}", tags=["targets"])
+
+
+class TargetsRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """What to hold. `bar_end` is the time of the newest bar or tick that the program has seen.
+
+    An instrument that is not named keeps its target. docs/targets.md explains the fields.
+    """
+
+    targets: Annotated[tuple[Target, ...], msgspec.Meta(min_length=1)]
+    bar_end: Time
+    unit: Unit = "fraction"
+    epoch: Count = 0
+    tolerance_pct: Percentage | None = None
+
+
+class TargetsReceipt(msgspec.Struct, frozen=True):
+    """`accepted` targets are the book's goals, as far as votes and limits allow. `sent` ones wait in its log.
+
+    `warnings` names those that came too late to open a position.
+    """
+
+    id: str
+    status: Literal["sent", "accepted"]
+    seq: int = 0
+    warnings: tuple[str, ...] = ()
+
+
+@router.post(
+    "/targets", dependencies=[needs("strategy")], responses={202: UNANSWERED}, **returns(TargetsReceipt, TargetsRequest)
+)
+async def state_targets(
+    request: Request,
+    book: BookId,
+    sources: Served,
+    caller: Caller,
+    sender: Annotated[Sender, held("sender")],
+    wait_s: Wait = 10,
+) -> Json:
+    """Tell a live book with `strategy.rule: external` what to hold. It trades the difference, within its limits.
+
+    Needs the scope `strategy`. If one target is malformed (422) or the book refuses it (409), none takes effect.
+    """
+    source, event_log, follower = sources.find(book), sources.event_log, sources.follower
+    if source.kind != "live" or event_log is None or follower is None:
+        raise QuorumError(f"{book} is a finished run; only live books take targets")
+    if follower.timelines[source.name].book.strategy.rule != "external":
+        raise HTTPException(HTTPStatus.CONFLICT, f"{book} has a strategy of its own; set `strategy.rule: external`")
+    event = _event_of(await request.body(), source.name, caller.holder)
+    await sender.send(event_log, [event])
+    if not await sources.until(lambda: _processed_as(follower, event), wait_s):
+        return Json(TargetsReceipt(event.id, "sent"), HTTPStatus.ACCEPTED)
+    seq = _processed_as(follower, event)
+    return Json(TargetsReceipt(event.id, "accepted", seq, await asyncio.to_thread(_warnings, event_log, event, seq)))
+
+
+def _event_of(body: bytes, book: str, holder: str) -> TargetsStated:
+    """Return the event for a request. Its id names the sender. Raises HTTPException."""
+    id, now = f"{holder}/{secrets.token_hex(12)}", time.time_ns()
+    try:
+        fields = msgspec.structs.asdict(msgspec.json.decode(body, type=TargetsRequest))
+        event = TargetsStated(id=id, key=book, book=book, occurred_at=now, observed_at=now, **fields)
+        check(event, now)
+    except (*UNREADABLE, RefusedError) as error:
+        raise HTTPException(HTTPStatus.UNPROCESSABLE_ENTITY, f"the targets were not sent: {error}") from None
+    return event
+
+
+def _processed_as(follower: Follower, event: TargetsStated) -> int:
+    """Return the journal entry once the desk has processed it, or 0. Raises HTTPException if the sequencer refuses."""
+    if letter := next((each for each in follower.dead_letters if each.key == event.id), None):
+        raise HTTPException(HTTPStatus.CONFLICT, f"the targets were refused: {letter.reason}")
+    timeline = follower.timelines.get(event.book)
+    entry = timeline.get(event.id, ["targets"]) if timeline else None
+    return entry.seq if entry and entry.seq <= (follower.overview.books[event.book].seq or 0) else 0
+
+
+def _warnings(event_log: EventLog, event: TargetsStated, seq: int) -> tuple[str, ...]:
+    """Return the desk's alerts about targets. Raises HTTPException if it has refused them.
+
+    They are read from the log, because a follower may see a desk's progress before its alerts.
+    """
+    from quorum.streams.ops.commands import ALERTS, emitted_at  # noqa: PLC0415 - serving runs does without
+
+    alerts = [each for each in emitted_at(event_log, ALERTS, event.book, seq) if isinstance(each, AlertRaised)]
+    if refusal := next((each for each in alerts if each.refuses), None):
+        raise HTTPException(HTTPStatus.CONFLICT, refusal.text)
+    return tuple(dict.fromkeys(each.text for each in alerts))

@@ -27,7 +27,7 @@ from quorum.agents.consensus import voting
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import adoption, authors, exits, levels, progress
 from quorum.agents.goals.rolls import roll
-from quorum.agents.ingestion.late_bars import are_bars_due
+from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import record_row
 from quorum.agents.memory import lessons
 from quorum.agents.orders import requests
@@ -122,7 +122,8 @@ def decide(desk: Desk) -> None:
         record_votes(desk, voting.pass_time(desk))
 
     # 2. Once all bars of the moment are in, time passes and the breakers judge the book.
-    desk.bars_due_at = desk.now + BAR_POLL_NS if are_bars_due(desk, desk.holdings) else 0
+    is_early = are_bars_due(desk, desk.holdings) or (desk.watches_losses and are_fills_due(desk))
+    desk.bars_due_at = desk.now + BAR_POLL_NS if is_early else 0
     if not desk.bars_due_at:
         desk.ring_timers()
         judge_book(desk)

@@ -11,7 +11,7 @@ from math import inf
 from quorum.agents.breakers.board import trip
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.ingestion.late_bars import are_bars_due
+from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 
@@ -30,7 +30,7 @@ def follow_price(desk: Desk, holding: Holding, before: float) -> None:
 
 def note_peak(desk: Desk, until: int) -> None:
     """Count the equity of the moment that has just ended towards the peaks. It has lasted until the next one."""
-    if desk.live_bar[0] and are_bars_due(desk, desk.active):
+    if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
     state = desk.breakers
     marks = state.peak, state.recent_peaks[0][1] if state.recent_peaks else 0.0

@@ -42,3 +42,20 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
         if is_alive and (is_bar_due(desk, holding) or (has_just_come and age(market.priced_at, ended_at) > 0)):
             return True
     return False
+
+
+def are_fills_due(desk: Desk) -> bool:
+    """Return whether a live bar has just come that will fill a market order on one of several positions.
+
+    A paper fill follows the bar that shows it. Until then, equity has only one leg of a new hedge.
+    """
+    ended_at, observed_at = desk.live_bar
+    if not ended_at or len(desk.active) <= 1:
+        return False
+    for holding in map(desk.holdings.__getitem__, desk.active):
+        row, orders = holding.market.row, holding.orders.working.values()
+        length_ns = int(row[5][-1]) if row and row[0] == BAR else 0
+        ages = (holding.clock.age(x.placed_at, ended_at) for x in orders if not (x.terms.limit or x.terms.trigger))
+        if any(0 < age <= length_ns for age in ages) and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
+            return True
+    return False

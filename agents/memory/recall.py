@@ -74,8 +74,9 @@ def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
 
 def judge(desk: Desk, holding: Holding, side: int, passed: list[Checked]) -> Denial | None:
     """Return a denial if the closed trades speak against a new position. Append what was measured to `passed`."""
+    situation = _situation_when_proposed(desk, holding, side)
     if rag := desk.book.rag:
-        neighbours = similar_trades(desk, holding, side)
+        neighbours = similar(history_of(desk), situation.vector, desk.now, rag)
         rate = win_rate(neighbours, rag)
         if not _is_gathering(desk, rag):
             limit, least, count = "rag.min_similar_trades", str(rag.min_similar_trades), str(len(neighbours))
@@ -87,11 +88,18 @@ def judge(desk: Desk, holding: Holding, side: int, passed: list[Checked]) -> Den
             if rate < rag.min_weighted_win_rate:
                 return Denial("similar trades lost", limit, least, str(rate))
             passed.append(Checked(limit=limit, limit_value=least, value=str(rate)))
-    return _losing_pattern(desk, holding, side) if desk.book.lessons.is_on else None
+    return _losing_pattern(desk, situation, side) if desk.book.lessons.is_on else None
 
 
-def _losing_pattern(desk: Desk, holding: Holding, side: int) -> Denial | None:
-    present = conditions_of("long" if side > 0 else "short", situation_now(desk, holding, side))
+def _situation_when_proposed(desk: Desk, holding: Holding, side: int) -> Situation:
+    for permit in holding.permits.confirmations:
+        if permit.leg[0] == side and (opening := desk.memory.pending.get(permit.proposal)):
+            return opening.situation
+    return situation_now(desk, holding, side)
+
+
+def _losing_pattern(desk: Desk, situation: Situation, side: int) -> Denial | None:
+    present = conditions_of("long" if side > 0 else "short", situation)
     lessons = [("lessons.avoid", conditions) for conditions in desk.book.lessons.avoid]
     for key, lesson in desk.memory.lessons.lessons.items():
         if lesson.status == "in force":

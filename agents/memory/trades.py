@@ -19,7 +19,7 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 
 MAX_PENDING = 256
-"""Maximum number of unfilled approvals to keep besides one for each instrument."""
+"""Maximum number of unfilled entries to keep besides one for each instrument."""
 
 
 def show_recalled(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
@@ -29,12 +29,19 @@ def show_recalled(desk: Desk, holding: Holding, side: int, proposal: str) -> Non
         desk.emit(TradesRecalled, name, proposal, instrument=name, neighbours=found, win_rate=win_rate(found, rag))
 
 
+def note_proposal(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
+    """Keep the situation in which an entry was judged. A person may confirm it much later."""
+    pending = desk.memory.pending
+    if proposal not in pending:
+        pending[proposal] = Opening(proposal=proposal, situation=situation_now(desk, holding, side))
+    if len(pending) > MAX_PENDING + len(desk.listed):
+        del pending[next(iter(pending))]
+
+
 def note_approval(desk: Desk, holding: Holding, approval: TradeApproved) -> None:
     """Keep the situation of an entry until it fills."""
-    approved, situation = desk.memory.approved, situation_now(desk, holding, SIGN[approval.side])
-    approved[approval.id] = Opening(proposal=approval.proposal, situation=situation)
-    if len(approved) > MAX_PENDING + len(desk.listed):
-        del approved[next(iter(approved))]
+    note_proposal(desk, holding, SIGN[approval.side], approval.proposal)
+    desk.memory.pending[approval.id] = desk.memory.pending.pop(approval.proposal)
 
 
 def note_fill(desk: Desk, holding: Holding, order: str) -> None:
@@ -44,7 +51,7 @@ def note_fill(desk: Desk, holding: Holding, order: str) -> None:
     """
     if not ((lot := holding.orders.lots.get(order)) and lot.held):
         return
-    approved = desk.memory.approved.pop(lot.approval, None)
+    approved = desk.memory.pending.pop(lot.approval, None)
     if opening := desk.memory.open.get(holding.name) or (approved if lot.held == holding.held(lot.side) else None):
         desk.memory.open[holding.name], opening.opened_at = opening, opening.opened_at or desk.now
         opening.notional = max(opening.notional, abs(converted(holding.position.cost, desk.rate(holding))))

@@ -105,7 +105,7 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
 def _is_new_signal(holding: Holding, entry: Missing) -> bool:
     """Return whether closed trades have a say. They have none in adds, rolls, and a person's trades."""
     goes_on = holding.reach(entry.leg.side) or entry.leg.schedule or (holding.trade and holding.trade.rolled)
-    return not (goes_on or holding.goal.request or holding.permits.confirmations)
+    return not (goes_on or holding.goal.request)
 
 
 def _exposure(desk: Desk, request: Request) -> Exposure:

@@ -15,6 +15,7 @@ from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.goals.sizer import is_too_small
+from quorum.agents.memory import trades
 from quorum.agents.risk import decisions
 from quorum.agents.risk.room import Cut
 from quorum.agents.state.trading import Missing, Permit, SizedLeg
@@ -40,6 +41,8 @@ def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Deni
         permits.confirmations.remove(consent)
     elif not entry.leg.schedule and needs_person(desk, holding, entry.leg.side, cut):
         proposal = decisions.propose(desk, holding, entry)
+        if desk.keeps_trades:
+            trades.note_proposal(desk, holding, entry.leg.side, proposal)
         permits.confirmations.append(ask_person(desk, holding, entry.leg, cut.quantity, cut.unit, proposal))
         return None
     return cut

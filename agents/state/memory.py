@@ -49,10 +49,10 @@ class LessonsState(Timed, kw_only=True):
 
 
 class Memory(msgspec.Struct, kw_only=True):
-    """It stays empty unless `book.keeps_trades`. A situation moves from `approved` to `open`, and then to `closed`."""
+    """It stays empty unless `book.keeps_trades`. A situation moves from `pending` to `open`, and then to `closed`."""
 
-    approved: dict[str, Opening] = {}
-    """By approval."""
+    pending: dict[str, Opening] = {}
+    """By approval, or by proposal while a person is asked."""
     open: dict[str, Opening] = {}
     """By instrument."""
     closed: Stored = field(default_factory=Stored)

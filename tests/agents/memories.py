@@ -20,7 +20,5 @@ def fill_memory(desk: Desk, count: int, now: int) -> None:
     facts["return_pct"] = random.normal(0, 1, count)
     facts["pnl"] = facts["return_pct"] * 100
     name = desk.book.instruments[0].id
-    desk.memory.state.trades.closed = Stored(
-        count=count, facts=facts, vectors=vectors, labels=[(name, "long", "calm", (), ())]
-    )
+    desk.memory.closed = Stored(count=count, facts=facts, vectors=vectors, labels=[(name, "long", "calm", (), ())])
     desk.restore(desk.snapshot())

@@ -122,11 +122,11 @@ def test_a_flood_of_news_triggers_one_question_a_minute_per_instrument() -> None
 
 
 def test_a_flood_about_one_symbol_keeps_the_texts_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.consensus.questions.MAX_SEEN_TEXTS", 3)
+    monkeypatch.setattr("quorum.agents.ingestion.text_window.MAX_TEXTS", 3)
     scene, quiet = scene_of(BTC, ETH), tweet(1, "a win", key="ETH")
     flood = [tweet(2, f"a {word}", i) for i, word in enumerate(("rally", "boom", "gain", "loss"))]
     scene.send(quiet, *flood)
-    assert [each.id for each in scene.desk.view.voting.questions.texts] == [quiet.id, flood[2].id, flood[3].id]
+    assert [each.id for each in scene.desk.texts.quoted] == [quiet.id, flood[2].id, flood[3].id]
 
 
 def test_news_without_a_question_starts_no_cooldown() -> None:
@@ -138,8 +138,8 @@ def test_news_without_a_question_starts_no_cooldown() -> None:
 def test_a_market_without_new_trades_triggers_no_second_news_question() -> None:
     scene = scene_of()
     scene.send(bar(1, 100.0))
-    assert asked(scene.send(tweet(16, "a rally"))) == [(BTC, "news")]
-    assert asked(scene.send(tweet(17.1, "a win"))) == []
+    assert asked(scene.record(tweet(16, "a rally"))) == [(BTC, "news")]
+    assert asked(scene.record(tweet(17.1, "a win"))) == []
 
 
 # One question at a time

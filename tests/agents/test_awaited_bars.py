@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderRequested
-from quorum.strategies.runtime import REPLAY
 from tests.agents.answers import filled, rejected
 from tests.agents.builders import BTC, at, bar, clock, pause, resume
 from tests.agents.scene import Scene, all_of, only
@@ -18,7 +17,7 @@ LISTINGS = ["A/USD@a", "A/USD@b", "B/USD@a", "B/USD@b"]
 
 
 def routed() -> Scene:
-    return Scene(rule_book(rule_file("return bar.close > 99"), LISTINGS, execution={"route": True}), REPLAY)
+    return Scene(rule_book(rule_file("return bar.close > 99"), LISTINGS, execution={"route": True}))
 
 
 def late(minute: int, seconds: float, price: float, key: str) -> Event:
@@ -27,57 +26,56 @@ def late(minute: int, seconds: float, price: float, key: str) -> Event:
 
 def test_the_deadline_of_a_missing_bar_stays_while_other_symbols_come_and_go() -> None:
     scene, dues = routed(), set[int]()
-    assert scene.desk.strategy.runner
     for seconds, key in (0.9, "A/USD@a"), (1.1, "B/USD@a"), (1.5, "B/USD@b"):
         scene.send(late(1, seconds, 100.0, key))
-        dues.add(scene.desk.strategy.runner.due)
-    assert dues == {at(1) + 2 * 10**9}
-    scene.send(clock(1.05))
-    assert [each.key for each in all_of(OrderRequested, scene.emitted)] == ["B/USD@a", "A/USD@a"]
+        dues.add(scene.host.due)
+    assert dues == {at(1 + 3.9 / 60)}
+    scene.send(clock(1.07))
+    assert [each.key for each in all_of(OrderRequested, scene.emitted)] == ["A/USD@a", "B/USD@a"]
 
 
-def test_each_symbol_has_its_own_deadline() -> None:
+def test_all_symbols_of_a_moment_share_one_deadline() -> None:
     scene = routed()
     scene.send(late(1, 0.9, 100.0, "A/USD@a"), late(1, 1.95, 100.0, "B/USD@a"))
-    assert [only(PositionWanted, scene.send(clock(each))).key for each in (1.04, 1.06)] == ["A/USD@a", "B/USD@a"]
+    assert [len(all_of(PositionWanted, scene.send(clock(each)))) for each in (1.06, 1.07)] == [0, 2]
 
 
 def test_no_entry_follows_the_last_bar_while_the_next_one_waits() -> None:
     scene = routed()
-    scene.send(pause(0), *(bar(1, 100.0, key=key) for key in LISTINGS[:2]), resume(1.5))
-    scene.send(late(2, 0.2, 90.0, "A/USD@a"), clock(2.025), clock(2.05))
-    assert not all_of(OrderRequested, scene.emitted)
+    scene.send(pause(0), *(late(1, 0.2, 100.0, key) for key in LISTINGS))
+    scene.send(late(2, 0.2, 90.0, "A/USD@a"), resume(2.01), clock(2.025), clock(2.06), clock(2.2))
+    assert [each.key for each in all_of(OrderRequested, scene.emitted)] == ["B/USD@a"]
 
 
 def test_a_step_of_a_schedule_waits_for_its_bar() -> None:
     book = rule_book(rule_file("return LONG"), execution={"style": "post_only"}, risk={"max_price_age_s": 30})
-    scene = Scene(book, REPLAY)
+    scene = Scene(book)
     [child] = all_of(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
     assert not all_of(OrderRequested, scene.send(rejected(child, 1.1), clock(2.02)))
     assert all_of(OrderRequested, scene.send(late(2, 1.8, 100.0, BTC), clock(2.04)))
 
 
 def test_a_missing_bar_holds_a_schedule_up_for_less_than_a_step() -> None:
-    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only"}), REPLAY)
+    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only"}))
     child = only(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
-    assert not all_of(OrderRequested, scene.send(rejected(child, 1.1), clock(2.4)))
-    assert only(OrderRequested, scene.send(clock(2.5))).quantity == child.quantity
+    assert not all_of(OrderRequested, scene.send(rejected(child, 1.1), clock(2.09)))
+    assert only(OrderRequested, scene.send(clock(2.1))).quantity == child.quantity
 
 
 def test_a_schedule_goes_on_although_some_bar_is_always_on_its_way() -> None:
-    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only", "steps": 3}), REPLAY)
+    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "post_only", "steps": 3}))
     for minute in range(1, 6):
         for child in all_of(OrderRequested, scene.send(late(minute, 59.5, 100.0, BTC), clock(minute + 1.49))):
             scene.send(rejected(child, minute + 1.5))
     children = all_of(OrderRequested, scene.emitted)
-    assert sum(each.approval == children[0].approval for each in children) == 3
+    assert sum(each.expires_at == children[0].expires_at for each in children) == 3
 
 
 @pytest.mark.parametrize("step", [1, -1])
 @pytest.mark.parametrize("prices", [(110.0, 110.0), (110.0, 100.0)])
 def test_a_hedge_is_judged_once_the_fills_after_its_bars_are_in(step: int, prices: tuple[float, float]) -> None:
     names, code = LISTINGS[::2], rule_file("return LONG if bar.instrument else SHORT")
-    scene = Scene(rule_book(code, names, breakers={"max_drawdown_pct": 0.5}), REPLAY)
+    scene = Scene(rule_book(code, names, breakers={"max_drawdown_pct": 0.5}))
     orders = all_of(OrderRequested, scene.send(*(bar(1, 100.0, key=name) for name in names)))
     for seconds, (order, price) in enumerate([*zip(orders, prices, strict=True)][::step], 1):
         fill = replace(filled(order, 100, minutes=2 + seconds / 60), occurred_at=at(1))

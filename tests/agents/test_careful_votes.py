@@ -17,7 +17,7 @@ from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import no_verdict, verdict
 from tests.agents.builders import BTC, ETH, bar, clock, make_book
 from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.test_consensus import Kind, accuracies, answer, asked_scene, measured, settled, state_of
+from tests.agents.test_consensus import Kind, accuracies, answer, asked_scene, give_outcomes, settled, state_of
 
 BY_ACCURACY = {"weights": "accuracy"}
 KINDS: list[Kind] = ["BUY", "SELL", "HOLD", "abstain", "fail"]
@@ -56,7 +56,7 @@ def test_the_confidence_of_a_weighted_vote_is_the_weighted_mean() -> None:
 
 def test_weights_are_fixed_when_the_question_is_asked() -> None:
     scene, requests = asked_scene(consensus=BY_ACCURACY)
-    scene.send(*measured(BEST_WORST))
+    give_outcomes(scene, BEST_WORST)
     scene.send(verdict(requests[0], "BUY"))
     reached = only(ConsensusReached, scene.send(verdict(requests[1], "BUY")))
     assert [vote.weight for vote in reached.votes] == [1000, 1000, 1000]
@@ -66,7 +66,7 @@ def test_weights_follow_from_the_books_own_outcomes() -> None:
     scene, requests = asked_scene(consensus=BY_ACCURACY, strategy={"bias_ttl_min": 15})
     for request, action in zip(requests, ("BUY", "SELL", "HOLD"), strict=True):
         scene.send(verdict(request, action, 15.1))
-    scene.send(bar(16, 100.0), bar(44, 110.0), clock(45), clock(45.5))
+    scene.send(bar(16, 100.0), clock(30), bar(44, 110.0), clock(45), clock(45.5))
     requests = all_of(VerdictRequested, scene.send(bar(59, 110.0), clock(60)))
     scene.send(verdict(requests[0], "BUY", 60.1))
     reached = only(ConsensusReached, scene.send(verdict(requests[1], "BUY", 60.1)))
@@ -92,7 +92,7 @@ def test_calibrated_confidence_follows_measured_outcomes(
     stated: float, outcomes: list[tuple[int, int]], counted: float
 ) -> None:
     scene, requests = asked_scene(1, 1, consensus={"calibrate": True})
-    scene.send(*measured(outcomes, 0.95))
+    give_outcomes(scene, outcomes, 0.95)
     reached = only(ConsensusReached, scene.send(verdict(requests[0], "BUY", confidence=stated)))
     assert reached.votes[0].confidence == pytest.approx(counted)
     assert reached.confidence == reached.votes[0].confidence
@@ -100,14 +100,15 @@ def test_calibrated_confidence_follows_measured_outcomes(
 
 def test_calibration_can_push_a_vote_below_the_minimum_confidence() -> None:
     scene, requests = asked_scene(1, 1, consensus={"calibrate": True, "min_confidence": 0.6})
-    scene.send(*measured([(0, 30)], 0.95))
+    give_outcomes(scene, [(0, 30)], 0.95)
     assert settled(scene.send(verdict(requests[0], "BUY", confidence=0.95))) == ("HOLD", "agreed")
 
 
 def test_holds_and_abstentions_are_not_calibrated() -> None:
     for confidence, outcome in ((0.95, ("HOLD", "agreed")), (0.0, ("abstained", "failed"))):
         scene, requests = asked_scene(1, 1, consensus={"calibrate": True})
-        scene.send(*measured([(0, 30)], 0.95), *measured([(30, 0)], 0.0))
+        give_outcomes(scene, [(0, 30)], 0.95)
+        give_outcomes(scene, [(30, 0)], 0.0)
         answers = scene.send(verdict(requests[0], "HOLD", confidence=confidence))
         assert settled(answers) == outcome
         assert answers[0].votes[0].confidence == confidence  # type: ignore[attr-defined]

@@ -9,14 +9,13 @@ from typing import Any, Literal
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 from quorum.agents.common.accuracy import Accuracy, weights_of
-from quorum.agents.common.snapshot import NEVER, pack
-from quorum.agents.state.view import View
+from quorum.agents.common.seen import SeenEntries
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.consensus import tally
+from quorum.agents.settings import started
 from quorum.agents.state.voting import OutcomesState
-from quorum.agents.consensus import consensus
-from quorum.agents.consensus.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed
@@ -43,7 +42,8 @@ def asked_scene(
     """
     consensus = {"agree": agree, **sections.pop("consensus", {})}
     scene = Scene(make_book(models=models, consensus=consensus, **sections))
-    scene.send(clock(0), *measured(outcomes), bar(14, 100.0))
+    give_outcomes(scene, outcomes)
+    scene.send(clock(0), bar(14, 100.0))
     return scene, all_of(VerdictRequested, scene.send(clock(15)))
 
 
@@ -74,14 +74,23 @@ def accuracies(outcomes: Sequence[tuple[int, int]]) -> dict[str, Accuracy]:
     return records
 
 
-def state_of(scene: Scene) -> dict[str, bytes]:
-    """Return the state of every agent, without the module `outcomes`, which only measures."""
-    voting = replace(scene.desk.voting.state, outcomes=OutcomesState(open=[]))
-    return {name: agent.snapshot() for name, agent in scene.desk.agents.items()} | {"voting": pack(voting)}
+def give_outcomes(scene: Scene, outcomes: Sequence[tuple[int, int]], confidence: float = 0.5) -> None:
+    """Add hits and misses to each model's record."""
+    for outcome in measured(outcomes, confidence):
+        scene.desk.voting.consensus.accuracy.setdefault(outcome.model, Accuracy()).add(outcome)
+
+
+def state_of(scene: Scene) -> bytes:
+    """Return the desk's state without its place in the journal, and without the predictions that it only measures."""
+    desk = started(scene.desk.book)
+    desk.restore(scene.snapshot())
+    desk.now = desk.seq = desk.due = 0
+    desk.cause, desk.seen, desk.voting.outcomes = "", SeenEntries(), OutcomesState()
+    return desk.snapshot()
 
 
 def open_questions(scene: Scene) -> int:
-    return len(scene.desk.view.voting.consensus.open)
+    return len(scene.desk.voting.consensus.open)
 
 
 def answer(request: VerdictRequested, kind: Kind) -> VerdictGiven | VerdictFailed:
@@ -184,8 +193,8 @@ def test_an_answer_counts_at_the_deadline_but_not_after_it() -> None:
     scene, requests = asked_scene()
     scene.send(verdict(requests[0], "BUY", 15.1))
     before = state_of(scene)
-    assert scene.send(verdict(requests[1], "BUY", 15.51)) == []
-    assert scene.send(no_verdict(requests[2], minutes=15.51)) == []
+    assert scene.record(verdict(requests[1], "BUY", 15.51)) == []
+    assert scene.record(no_verdict(requests[2], minutes=15.51)) == []
     assert state_of(scene) == before
     assert settled(scene.send(clock(16))) == ("no_quorum", "failed")
 
@@ -212,7 +221,7 @@ def test_questions_on_two_instruments_are_voted_on_separately() -> None:
     assert open_questions(scene) == 2
     assert only(ConsensusReached, scene.send(verdict(requests[f"{ETH}m0"], "BUY"))).instrument == ETH
     assert only(ConsensusFailed, scene.send(clock(15.5))).instrument == BTC
-    assert scene.desk.view.voting.consensus.due == NEVER
+    assert scene.desk.voting.consensus.due == NEVER
 
 
 # Answers that do not count
@@ -273,14 +282,14 @@ def test_the_outcome_does_not_depend_on_the_order_of_the_answers(agree: int, fal
     """Being first never turns an abstention into an outage, or the fallback's vote into a trade."""
     scene, requests = asked_scene(3, agree, consensus={"fallback": fallback})
     kinds_: tuple[Kind, ...] = ("BUY", "SELL", "HOLD", "abstain", "fail", "silent")
+    scene.send(clock(15.5))
     for ballot in product(kinds_, repeat=3):
         outcomes = set()
         for order in permutations(range(3)):
-            voting = Voting(View(scene.desk.book))
-            consensus.on_question_asked(voting, as_logged(*requests))
+            tally.expect_votes(scene.desk, as_logged(*requests))
             answers = [answer(requests[i], ballot[i]) for i in order if ballot[i] != "silent"]
-            emitted = [event for vote in answers for event in consensus.on_answer(voting, vote)]
-            outcomes.add(settled([*emitted, *consensus.on_clock_ticked(voting, clock(15.5))]))
+            emitted = [event for vote in answers for event in tally.count(scene.desk, vote)]
+            outcomes.add(settled([*emitted, *tally.close_overdue(scene.desk)]))
         assert len(outcomes) == 1, ballot
         if not {"fail", "silent"} & set(ballot):
             assert outcomes != {("no_quorum", "failed")}, ballot

@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
 from quorum.agents.ingestion.texts import EXCERPT_CHARS, MAX_WAITING
+from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
@@ -296,18 +296,18 @@ def test_only_the_latest_waiting_texts_are_kept() -> None:
     scene = scene_of(similar_pct=0, sources=[])
     texts = [tweet(1, f"vote sell. {chr(97 + n // 26)}{chr(97 + n % 26)}", n) for n in range(MAX_WAITING + 5)]
     for text in texts:
-        scene.desk.apply(text)
-    assert list(scene.desk.view.market.ingestion.waiting) == [text.id for text in texts[5:]]
+        step(scene.desk, text)
+    assert list(scene.desk.texts.waiting) == [text.id for text in texts[5:]]
 
 
 def test_waiting_texts_survive_a_restart() -> None:
     scene = scene_of()
     text = tweet(1, HACK, 1, author="wire")
     scene.send(text)
-    restored = Desk(scene.desk.book)
-    restored.restore(scene.snapshot())
+    restored = Scene(scene.desk.book)
+    restored.desk.restore(scene.snapshot())
     second = tweet(2, HACK_REWORDED, 2, author="agency")
-    assert [event.id for event in restored.apply(second)] == [event.id for event in scene.send(second)]
+    assert [event.id for event in restored.send(second)] == [event.id for event in scene.send(second)]
     assert restored.snapshot() == scene.snapshot()
 
 
@@ -316,7 +316,7 @@ def test_a_flood_from_unknown_sources_does_not_displace_vetted_texts() -> None:
     scene.market([100.0])
     scene.send(tweet(1, "a strong rally", 0))
     for n in range(600):
-        scene.desk.apply(tweet(2, "noise", n + 1, author=f"bot{n}"))
+        step(scene.desk, tweet(2, "noise", n + 1, author=f"bot{n}"))
     scene.market([100.0], start=14)
     [request] = all_of(VerdictRequested, scene.send(clock(15)))
     assert [part.text for part in request.prompt if isinstance(part, TextPart)] == ["a strong rally"]

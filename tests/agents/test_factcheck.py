@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.ingestion.texts import MAX_REMEMBERED
+from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from tests.agents.builders import BTC, ETH, clock, make_book, news, tweet
@@ -116,8 +117,8 @@ def test_remembered_texts_are_bounded_and_the_oldest_is_forgotten() -> None:
     letters = "abcdefghijklmnopqrstuvwxyz"
     words = [a + b + c for a in letters for b in letters for c in letters][: MAX_REMEMBERED + 1]
     for number, word in enumerate(words):
-        scene.desk.apply(tweet(1, word, number))
-    assert len(scene.desk.view.market.ingestion.seen) == MAX_REMEMBERED
+        step(scene.desk, tweet(1, word, number))
+    assert len(scene.desk.texts.seen) == MAX_REMEMBERED
     assert fate(scene, tweet(2, words[-1])) == "duplicate"
     assert fate(scene, tweet(2.1, words[0])) == "vetted"
 

@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.desk import Desk
-from quorum.agents.state.voting import OutcomesState
 from quorum.agents.consensus.outcomes import MAX_HORIZON_NS
+from quorum.agents.settings import continued
+from quorum.agents.state.voting import OutcomesState
+from quorum.agents.step import step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.events.verdicts import VerdictRequested
@@ -30,12 +31,12 @@ def asked_scene(bias_ttl_min: int = 60, models: int = 1) -> tuple[Scene, Verdict
         strategy={"bias_ttl_min": bias_ttl_min},
     )
     scene = Scene(book)
-    scene.send(clock(0), bar(10, 100.0, 200.0, 10.0))
-    return scene, all_of(VerdictRequested, scene.send(clock(10)))[0]
+    scene.record(clock(0), bar(10, 100.0, 200.0, 10.0))
+    return scene, all_of(VerdictRequested, scene.record(clock(10)))[0]
 
 
 def outcomes_of(scene: Scene) -> OutcomesState:
-    return scene.desk.view.voting.outcomes
+    return scene.desk.voting.outcomes
 
 
 @pytest.mark.parametrize(
@@ -54,64 +55,64 @@ def test_a_prediction_is_correct_if_the_price_moved_its_way(
 ) -> None:
     scene, request = asked_scene(models=2)
     answer = verdict(request, action, 11, confidence=0.7, horizon_ms=5 * MINUTE_MS)
-    scene.send(answer, bar(12, 50.0), bar(15, price))
-    outcome = only(OutcomeMeasured, scene.send(clock(20)))
+    scene.record(answer, bar(12, 50.0), bar(15, price))
+    outcome = only(OutcomeMeasured, scene.record(clock(20)))
     assert (outcome.prediction, outcome.model, outcome.action, outcome.confidence) == (answer.id, "m0", action, 0.7)
     assert outcome.return_pct == pytest.approx(return_pct)
     assert (outcome.correct, outcome.horizon_ms, outcome.instrument) == (correct, 9 * MINUTE_MS, BTC)
     assert outcome.cause == clock(20).id
-    scene.send(bar(21, 100.0))
-    assert all_of(OutcomeMeasured, scene.send(clock(30), clock(40))) == [], "once"
+    scene.record(bar(21, 100.0))
+    assert all_of(OutcomeMeasured, scene.record(clock(30), clock(40))) == [], "once"
 
 
 @pytest.mark.parametrize("seconds", [0, 3, 45])
 def test_the_seconds_that_an_answer_takes_do_not_lengthen_its_horizon(seconds: int) -> None:
     scene, request = asked_scene(models=2)
-    scene.send(verdict(request, "BUY", 10 + seconds / 60, horizon_ms=60 * MINUTE_MS), bar(70, 110.0))
-    outcome = only(OutcomeMeasured, scene.send(clock(70)))
+    scene.record(verdict(request, "BUY", 10 + seconds / 60, horizon_ms=60 * MINUTE_MS), bar(70, 110.0))
+    outcome = only(OutcomeMeasured, scene.record(clock(70)))
     assert (outcome.correct, outcome.timeframe) == (True, "1h")
 
 
 def test_the_consensus_is_measured_when_its_bias_expires() -> None:
     scene, request = asked_scene(bias_ttl_min=15)
     answer = verdict(request, "BUY", 11, horizon_ms=60 * MINUTE_MS)
-    consensus = scene.send(answer)[0]
-    scene.send(bar(12, 101.0))
-    assert all_of(OutcomeMeasured, scene.send(clock(20), clock(26))) == []
-    by_vote = only(OutcomeMeasured, scene.send(clock(30)))
+    consensus = scene.record(answer)[0]
+    scene.record(bar(12, 101.0))
+    assert all_of(OutcomeMeasured, scene.record(clock(20), clock(26))) == []
+    by_vote = only(OutcomeMeasured, scene.record(clock(30)))
     assert (by_vote.model, by_vote.prediction, by_vote.horizon_ms) == ("consensus", consensus.id, 19 * MINUTE_MS)
-    by_model = only(OutcomeMeasured, scene.send(clock(40), clock(50), clock(60), clock(70), clock(80)))
+    by_model = only(OutcomeMeasured, scene.record(clock(40), clock(50), clock(60), clock(70), clock(80)))
     assert (by_model.model, by_model.prediction, by_model.horizon_ms) == ("m0", answer.id, 69 * MINUTE_MS)
 
 
 def test_a_verdict_without_a_horizon_uses_the_bias_ttl() -> None:
     scene, request = asked_scene(bias_ttl_min=25, models=2)
-    scene.send(verdict(request, "SELL", 10), bar(12, 99.0), clock(20), clock(30))
-    assert only(OutcomeMeasured, scene.send(clock(40))).horizon_ms == 30 * MINUTE_MS
+    scene.record(verdict(request, "SELL", 10), bar(12, 99.0), clock(20), clock(30))
+    assert only(OutcomeMeasured, scene.record(clock(40))).horizon_ms == 30 * MINUTE_MS
 
 
 def test_holds_and_failures_are_not_measured() -> None:
     scene, request = asked_scene()
-    scene.send(verdict(request, "HOLD"), vote(10, "HOLD"), no_verdict(request))
-    assert outcomes_of(scene).open == []
+    scene.record(verdict(request, "HOLD"), vote(10, "HOLD"), no_verdict(request))
+    assert outcomes_of(scene).of == {}
     assert outcomes_of(scene).due == NEVER
 
 
 def test_verdicts_on_unknown_or_unpriced_instruments_are_not_measured() -> None:
     scene, request = asked_scene(models=2)
     for number, instrument in enumerate(("DOGE/USDT@x", ETH)):
-        scene.send(verdict(request, "BUY", id=f"stray-{number}", instrument=instrument))
-    assert outcomes_of(scene).open == []
+        scene.record(verdict(request, "BUY", id=f"stray-{number}", instrument=instrument))
+    assert outcomes_of(scene).of == {}
 
 
 def test_measurement_waits_for_a_price_after_the_prediction() -> None:
     scene, request = asked_scene(models=2)
-    scene.send(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
+    scene.record(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
     for minutes in (20, 30, 40):
-        assert all_of(OutcomeMeasured, scene.send(clock(minutes))) == []
+        assert all_of(OutcomeMeasured, scene.record(clock(minutes))) == []
         assert outcomes_of(scene).due == at(minutes + 10)
-    scene.send(bar(45, 102.0))
-    assert only(OutcomeMeasured, scene.send(clock(50))).correct
+    scene.record(bar(45, 102.0))
+    assert only(OutcomeMeasured, scene.record(clock(50))).correct
 
 
 @pytest.mark.parametrize(
@@ -122,39 +123,39 @@ def test_measurement_waits_for_a_price_after_the_prediction() -> None:
 def test_a_prediction_at_an_old_price_starts_at_the_first_that_could_be_traded(first: Event, start: int) -> None:
     scene, request = asked_scene(models=2)
     for event in verdict(request, "BUY", 14, horizon_ms=1), first, bar(19, 110.0):
-        scene.send(event)
+        scene.record(event)
         scene.restart()
-    assert only(OutcomeMeasured, scene.send(clock(20))).return_pct == pytest.approx(100 * (110 / start - 1))
+    assert only(OutcomeMeasured, scene.record(clock(20))).return_pct == pytest.approx(100 * (110 / start - 1))
 
 
 def test_a_prediction_that_starts_late_gets_its_whole_horizon() -> None:
     scene, request = asked_scene(models=2)
-    scene.send(verdict(request, "BUY", 14, horizon_ms=5 * MINUTE_MS), trade(18, 100.0, 1), trade(19, 90.0, 2))
-    assert only(OutcomeMeasured, scene.send(clock(20), trade(23, 110.0, 3), clock(30))).correct
+    scene.record(verdict(request, "BUY", 14, horizon_ms=5 * MINUTE_MS), trade(18, 100.0, 1), trade(19, 90.0, 2))
+    assert only(OutcomeMeasured, scene.record(clock(20), trade(23, 110.0, 3), clock(30))).correct
 
 
 def test_a_late_verdict_is_measured_too() -> None:
     scene, request = asked_scene(models=2)
-    scene.send(clock(12), verdict(request, "BUY", 13, horizon_ms=1), bar(14, 101.0))
-    assert only(OutcomeMeasured, scene.send(clock(20))).horizon_ms == 7 * MINUTE_MS
+    scene.record(clock(12), verdict(request, "BUY", 13, horizon_ms=1), bar(14, 101.0))
+    assert only(OutcomeMeasured, scene.record(clock(20))).horizon_ms == 7 * MINUTE_MS
 
 
 def test_predictions_due_together_are_measured_in_the_order_they_were_made() -> None:
     scene, request = asked_scene(models=2)
     for number, horizon_min in enumerate((25, 1, 12, 2)):
         horizon_ms = horizon_min * MINUTE_MS
-        scene.send(verdict(request, "BUY", 11, id=f"slow-{number}", horizon_ms=horizon_ms))
+        scene.record(verdict(request, "BUY", 11, id=f"slow-{number}", horizon_ms=horizon_ms))
     late = verdict(request, "SELL", 31, id="waits", horizon_ms=MINUTE_MS)
-    scene.send(late, verdict(request, "SELL", 32, id="waits-too", horizon_ms=MINUTE_MS), bar(33, 101.0))
-    measured = all_of(OutcomeMeasured, scene.send(clock(47)))
+    scene.record(late, verdict(request, "SELL", 32, id="waits-too", horizon_ms=MINUTE_MS), bar(33, 101.0))
+    measured = all_of(OutcomeMeasured, scene.record(clock(47)))
     assert [outcome.prediction for outcome in measured] == [
         *(f"slow-{number}" for number in range(4)),
         "waits",
         "waits-too",
     ]
-    scene.send(verdict(request, "BUY", 48, id="first", horizon_ms=MINUTE_MS), clock(50), clock(60))
-    scene.send(verdict(request, "BUY", 61, id="second", horizon_ms=MINUTE_MS), bar(62, 102.0))
-    measured = all_of(OutcomeMeasured, scene.send(clock(70)))
+    scene.record(verdict(request, "BUY", 48, id="first", horizon_ms=MINUTE_MS), clock(50), clock(60))
+    scene.record(verdict(request, "BUY", 61, id="second", horizon_ms=MINUTE_MS), bar(62, 102.0))
+    measured = all_of(OutcomeMeasured, scene.record(clock(70)))
     assert [outcome.prediction for outcome in measured] == ["first", "second"], "the one that waited longer comes first"
 
 
@@ -164,14 +165,14 @@ def test_each_prediction_is_measured_at_the_first_boundary_after_its_horizon(hor
     due_by: dict[str, int] = {}
     for number, horizon_ms in enumerate(horizons):
         answer = verdict(request, "BUY", 11, id=f"answer-{number}", horizon_ms=horizon_ms)
-        scene.send(answer)
+        scene.record(answer)
         due_by[answer.id] = at(11) + min(horizon_ms * NS_PER_MS, MAX_HORIZON_NS)
-    scene.send(bar(11.5, 101.0))
+    scene.record(bar(11.5, 101.0))
     assert MAX_HORIZON_NS == 7 * NS_PER_DAY
     every = 10 * NS_PER_MIN
     while due_by:
         due = outcomes_of(scene).due
-        measured = all_of(OutcomeMeasured, scene.send(clock((due - at(0)) / NS_PER_MIN)))
+        measured = all_of(OutcomeMeasured, scene.record(clock((due - at(0)) / NS_PER_MIN)))
         assert measured
         for outcome in measured:
             horizon_end = due_by.pop(outcome.prediction)
@@ -197,22 +198,21 @@ def test_excursions_count_only_prices_after_the_prediction(
     action: str, market: list[Event], rise: float, fall: float
 ) -> None:
     scene, request = asked_scene(models=2)
-    scene.send(verdict(request, action, 11, horizon_ms=MINUTE_MS), *market)
+    scene.record(verdict(request, action, 11, horizon_ms=MINUTE_MS), *market)
     scene.desk.restore(scene.snapshot())
-    outcome = only(OutcomeMeasured, scene.send(bar(19, 100.0), clock(20)))
+    outcome = only(OutcomeMeasured, scene.record(bar(19, 100.0), clock(20)))
     assert (outcome.best_pct, outcome.worst_pct) == pytest.approx((rise, -fall) if action == "BUY" else (fall, -rise))
     assert (outcome.timeframe, outcome.regime) == ("5m", "calm")
 
 
-@pytest.mark.parametrize(("models", "best_pct"), [(3, 25.0), (0, None)])
-def test_excursions_follow_their_instrument_but_not_across_a_gap(models: int, best_pct: float | None) -> None:
+@pytest.mark.parametrize(("models", "best_pcts"), [(3, [25.0]), (0, [])])
+def test_predictions_follow_their_instrument_but_not_across_a_gap(models: int, best_pcts: list[float]) -> None:
     scene, request = asked_scene(models=2)
-    scene.send(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
-    other = Desk(make_book([ETH, BTC], models=models))
-    other.restore(scene.snapshot())
-    other.apply(bar(13, 100.0, 125.0))
-    scene.desk.restore(other.snapshot())
-    assert only(OutcomeMeasured, scene.desk.apply(clock(20))).best_pct == best_pct
+    scene.record(verdict(request, "BUY", 11, horizon_ms=MINUTE_MS))
+    other = continued(scene.desk, make_book([ETH, BTC], models=models))
+    step(other, bar(13, 100.0, 125.0))
+    measured = all_of(OutcomeMeasured, step(continued(other, scene.desk.book), clock(20)))
+    assert [each.best_pct for each in measured] == best_pcts
 
 
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -227,6 +227,6 @@ def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: p
         (week + 11, "c", 1),
     ):
         answer = verdict(request, "BUY", minute, id=f"v{minute}", model=model, confidence=0.75, horizon_ms=1)
-        emitted, last = scene.send(bar(minute, last), answer, bar(minute + 2, price), clock(minute + 9)), price
+        emitted, last = scene.record(bar(minute, last), answer, bar(minute + 2, price), clock(minute + 9)), price
         cards.append([(e.model, e.accuracy, e.profit_factor, e.brier) for e in all_of(PredictionsScored, emitted)])
     assert cards == [[], [], [], [("a", 0.5, pytest.approx(50 / 20), 0.3125)], [("b", 1.0, None, 0.0625)]]

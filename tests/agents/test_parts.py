@@ -11,7 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
-from quorum.agents.desk import Desk
+from quorum.agents.settings import started
+from quorum.agents.step import see, step
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
 from quorum.research.experiments.sweep import question_settings
@@ -57,7 +58,7 @@ def ask(scene: Scene, minute: int) -> QuestionAsked:
 
 def after(book: Book, *events: Event) -> Scene:
     scene = Scene(book)
-    scene.send(clock(0), *events)
+    scene.record(clock(0), *events)
     return scene
 
 
@@ -87,14 +88,15 @@ def test_candles_and_indicators_are_those_of_the_bars() -> None:
 def test_bulk_equals_single_across_a_restart() -> None:
     random = Random(2)
     ticks = [trade(n / 3, random.uniform(99, 100), n, random.choice((BTC, ETH)), size=n / 7) for n in range(1, 400)]
-    single, bulk = Desk(prompted()), Desk(prompted())
+    single, bulk = started(prompted()), started(prompted())
     for n, tick in enumerate(ticks):
-        single.apply(tick)
+        step(single, tick)
         if n == 200:
-            saved, single = single.snapshot(), Desk(prompted())
+            saved, single = single.snapshot(), started(prompted())
             single.restore(saved)
-    list(bulk.apply_frame(Frame.of_events(ticks, (BTC, ETH)), 1))
-    assert bulk.voting.snapshot() == single.voting.snapshot()
+    for row in Frame.of_events(ticks, (BTC, ETH)).rows(0, len(ticks)):
+        see(bulk, row)
+    assert bulk.voting == single.voting
 
 
 @pytest.mark.parametrize("early", [0, 6])
@@ -119,7 +121,7 @@ def traded(scale: float = 1.0, start: int = 0, *, mask: bool = False) -> Questio
     scene = after(prompted(mask=mask, cash=str(100_000 * scale)), *bars[:60])
     votes = map(verdict, ask(scene, start + 30).requests(), ("BUY", "BUY", "SELL"))
     order = only(OrderRequested, scene.send(*votes))
-    scene.send(filled(order, str(7000 * scale)), *bars[60:180], clock(start + 90), *bars[180:])
+    scene.record(filled(order, str(7000 * scale)), *bars[60:180], clock(start + 90), *bars[180:])
     return ask(scene, start + 150)
 
 
@@ -157,7 +159,7 @@ def test_a_question_shows_the_last_quote() -> None:
 def test_built_in_voters_pay_for_none_of_it() -> None:
     scene = after(make_book(), bar(1, 100.0))
     assert list(map(type, ask(scene, 15).prompt)) == [InstructionPart, PricePart]
-    assert not scene.desk.voting.state.chart.candles
+    assert not scene.desk.voting.candles
 
 
 @pytest.mark.parametrize(
@@ -192,4 +194,4 @@ def test_a_setting_makes_new_questions_only_if_it_is_shown(
 )
 def test_refuses_a_slot_that_cannot_be_filled(slot: str, reason: str) -> None:
     with pytest.raises(BookError, match=re.escape(reason)):
-        Desk(prompted("{{default}} {{" + slot + "}}", mask=True))
+        started(prompted("{{default}} {{" + slot + "}}", mask=True))

@@ -7,6 +7,7 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+from quorum.agents.step import step
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import verdict
@@ -15,7 +16,7 @@ from tests.agents.scene import Scene, all_of, only
 
 
 class Lines:
-    """Counts the lines that run in the code for texts and votes, without the kernels."""
+    """Counts the lines that run in the code for texts and votes."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -29,7 +30,7 @@ class Lines:
 
     def _trace(self, frame: FrameType, what: str, _: object) -> Any:
         path = Path(frame.f_code.co_filename)
-        is_counted = path.parent.name in ("market", "voting") or path.parts[-2:] == ("state", "view.py")
+        is_counted = path.parent.name in ("ingestion", "consensus") or path.stem in ("voting", "votes", "authors")
         self.count += what == "line"
         return self._trace if is_counted else None
 
@@ -47,8 +48,8 @@ def lines_for_news(instruments: int) -> int:
     for minute in (14.1, 15.2):  # the first round makes room for the predictions
         key, lines.count = f"I{int(minute) - 14}", 0
         with lines:
-            requests = all_of(VerdictRequested, scene.desk.apply(tweet(minute, f"{key} soars {minute}", key=key)))
-            answers = [event for request in requests for event in scene.desk.apply(verdict(request, "BUY"))]
+            requests = all_of(VerdictRequested, step(scene.desk, tweet(minute, f"{key} soars {minute}", key=key)))
+            answers = [event for request in requests for event in step(scene.desk, verdict(request, "BUY"))]
         assert only(ConsensusReached, answers).instrument == f"{key}/USD@x"
     return lines.count
 
@@ -56,8 +57,8 @@ def lines_for_news(instruments: int) -> int:
 def lines_per_scheduled_question(instruments: int) -> float:
     scene, lines = scene_of(instruments), Lines()
     with lines:
-        requests = all_of(VerdictRequested, scene.desk.apply(clock(15)))
-        answers = [event for request in requests for event in scene.desk.apply(verdict(request, "BUY"))]
+        requests = all_of(VerdictRequested, step(scene.desk, clock(15)))
+        answers = [event for request in requests for event in step(scene.desk, verdict(request, "BUY"))]
     assert len(all_of(ConsensusReached, answers)) == instruments
     return lines.count / instruments
 

@@ -6,7 +6,7 @@ from itertools import accumulate
 
 import pytest
 
-from quorum.agents.common.regime import regime_of
+from quorum.agents.ingestion.indicators import regime_of
 from tests.agents.builders import make_book
 from tests.agents.scene import Scene
 
@@ -29,6 +29,6 @@ SIDEWAYS = [1, -1] * 60
     ],
 )
 def test_regime(price: float, unit: float, moves: list[int], regime: str) -> None:
-    scene = Scene(make_book(models=0))
+    scene = Scene(make_book())
     scene.market(accumulate(moves, lambda last, move: last * (1 + unit * move), initial=price))
-    assert regime_of(scene.desk.market.state.rows[0]) == regime
+    assert regime_of(scene.desk.listed[0].market) == regime

@@ -84,7 +84,7 @@ def test_a_clock_tick_is_due_at_the_screens_deadline() -> None:
     assert scene.desk.due == request.deadline_at
     assert scene.send(clock(15.16)) == []
     assert len(scene.send(clock(15.17))) == 1
-    assert scene.desk.view.voting.screen.due == NEVER
+    assert scene.desk.voting.screen.due == NEVER
 
 
 # A screen that also votes

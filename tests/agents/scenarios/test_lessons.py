@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
@@ -26,9 +25,9 @@ from quorum.schemas.events.lessons import (
     TradesReviewed,
 )
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, proposal
-from tests.agents.builders import BTC, bar, clock, confirm, make_book, make_input
-from tests.agents.scene import all_of, kinds, only
+from tests.agents.answers import canceled, filled, wants
+from tests.agents.builders import BTC, bar, clock, confirm, make_input, target_book
+from tests.agents.scene import Scene, all_of, kinds, only
 from tests.agents.trading import FALLING, RISING, scene_of
 
 DAY, MORNING = 1440, 8 * 60
@@ -37,45 +36,45 @@ LEARN = {"learn": True, "min_trades": 10, "ttl_days": 2}
 
 
 def book_of(risk: dict[str, Any] | None = None, **lessons: Any) -> Book:
-    return make_book(models=0, risk=risk or {}, lessons=LEARN | lessons)
+    return target_book(risk=risk or {}, lessons=LEARN | lessons)
 
 
-def propose(desk: Desk, minutes: float, target: str = "long") -> list[Event]:
-    desk.apply(bar(minutes, 100.0))
-    return desk.apply(proposal(minutes, target, 100.0))
+def propose(scene: Scene, minutes: float, target: str = "long") -> list[Event]:
+    scene.send(bar(minutes, 100.0))
+    return scene.send(wants(minutes, target))
 
 
-def round_trip(desk: Desk, minutes: float, exit_price: float) -> None:
-    desk.apply(filled(only(OrderRequested, propose(desk, minutes)), 100.0))
-    desk.apply(filled(only(OrderRequested, propose(desk, minutes + 1, "flat")), exit_price))
+def round_trip(scene: Scene, minutes: float, exit_price: float) -> None:
+    scene.send(filled(only(OrderRequested, propose(scene, minutes)), 100.0))
+    scene.send(filled(only(OrderRequested, propose(scene, minutes + 1, "flat")), exit_price))
 
 
 @cache
 def month() -> bytes:
     """Return the state after 90 trades, of which those between 08:00 and 12:00 lost."""
-    desk = Desk(book_of())
+    scene = Scene(book_of(every_hours=None))
     for day in range(30):
         for hour, exit_price in ((1, 101.0), (8 + day % 4, 99.0), (17, 100.5)):
-            round_trip(desk, day * DAY + hour * 60, exit_price)
-    return desk.snapshot()
+            round_trip(scene, day * DAY + hour * 60, exit_price)
+    return scene.snapshot()
 
 
-def restored(book: Book, snapshot: bytes) -> Desk:
-    desk = Desk(book)
-    desk.restore(snapshot)
-    return desk
+def restored(book: Book, snapshot: bytes) -> Scene:
+    scene = Scene(book)
+    scene.desk.restore(snapshot)
+    return scene
 
 
-def taught(**settings: Any) -> tuple[Desk, str]:
+def taught(**settings: Any) -> tuple[Scene, str]:
     """Return a desk that was restarted after it proposed the lesson, and the lesson's id."""
-    desk = restored(book_of(**settings), month())
-    lesson = only(LessonProposed, desk.apply(clock(NOW)))
+    scene = restored(book_of(**settings), month())
+    lesson = only(LessonProposed, command(scene, ReviewRequested))
     assert lesson.conditions == ("hours=08-12",)
-    return restored(desk.book, desk.snapshot()), lesson.id
+    return restored(scene.desk.book, scene.snapshot()), lesson.id
 
 
-def command(desk: Desk, kind: type[Event], minutes: float = NOW, **fields: Any) -> list[Event]:
-    return desk.apply(make_input(kind, minutes, "book", operator="ann", **fields))
+def command(scene: Scene, kind: type[Event], minutes: float = NOW, **fields: Any) -> list[Event]:
+    return scene.record(make_input(kind, minutes, "book", operator="ann", **fields))
 
 
 @pytest.mark.parametrize(
@@ -96,9 +95,9 @@ def test_each_step_of_a_review_is_an_event(settings: dict[str, Any], steps: str)
 
 
 def test_a_review_runs_at_the_midnight_after_a_trade() -> None:
-    desk = Desk(book_of())
-    round_trip(desk, 5, 99.0)
-    assert [len(all_of(TradesReviewed, desk.apply(clock(at)))) for at in (DAY - 0.01, DAY, 2 * DAY)] == [0, 1, 0]
+    scene = Scene(book_of())
+    round_trip(scene, 5, 99.0)
+    assert [len(all_of(TradesReviewed, scene.send(clock(at)))) for at in (DAY - 0.01, DAY, 2 * DAY)] == [0, 1, 0]
 
 
 @pytest.mark.parametrize(
@@ -116,66 +115,67 @@ def test_a_review_runs_at_the_midnight_after_a_trade() -> None:
     ],
 )
 def test_only_a_lesson_in_force_refuses(decisions: tuple[type[Event], ...], minutes: int, is_refused: bool) -> None:
-    desk, lesson = taught()
+    scene, lesson = taught()
     for kind in decisions:
-        command(desk, kind, lesson=lesson)
-    desk = restored(desk.book, desk.snapshot())
-    desk.apply(clock(NOW + minutes))
-    refusals = [(each.limit, each.value) for each in all_of(TradeRejected, propose(desk, NOW + minutes))]
+        command(scene, kind, lesson=lesson)
+    scene = restored(scene.desk.book, scene.snapshot())
+    scene.send(clock(NOW + minutes))
+    refusals = [(each.limit, each.value) for each in all_of(TradeRejected, propose(scene, NOW + minutes))]
     assert refusals == [(f"lesson {lesson}", "hours=08-12")] * is_refused
 
 
 def test_a_refused_reversal_still_closes_a_partly_filled_position() -> None:
-    desk, _ = taught(trust=True)
-    desk.apply(filled(only(OrderRequested, propose(desk, NOW + MORNING - 1)), 100.0, "1"))
-    answers = propose(desk, NOW + MORNING, "short")
+    scene, _ = taught(trust=True)
+    entry = only(OrderRequested, propose(scene, NOW + MORNING - 1))
+    scene.send(filled(entry, 100.0, "1"))
+    answers = propose(scene, NOW + MORNING, "short") + scene.send(canceled(entry, NOW + MORNING))
     assert only(TradeApproved, answers).reduce_only
     assert only(TradeRejected, answers).reason == "losing pattern"
 
 
 def test_a_refusal_that_passes_with_time_gives_no_second_chance() -> None:
-    desk, _ = taught(trust=True, risk={"restricted": [BTC]})
-    assert only(TradeRejected, propose(desk, NOW + MORNING)).reason == "losing pattern"
+    scene, _ = taught(trust=True, risk={"restricted": [BTC]})
+    assert only(TradeRejected, propose(scene, NOW + MORNING)).reason == "losing pattern"
 
 
 def test_a_manual_trade_passes() -> None:
-    desk, _ = taught(trust=True, risk={"manual_trades": True})
-    desk.apply(bar(NOW + MORNING, 100.0))
-    assert only(
-        TradeApproved, command(desk, TradeRequested, NOW + MORNING, instrument=BTC, target="long", stop_price=90.0)
-    ).request
+    scene, _ = taught(trust=True, risk={"manual_trades": True})
+    scene.send(bar(NOW + MORNING, 100.0))
+    command(scene, TradeRequested, NOW + MORNING, instrument=BTC, target="long", stop_price=90.0)
+    assert only(TradeApproved, scene.moment()).request
 
 
 def test_a_lesson_applies_to_a_trade_that_awaited_confirmation() -> None:
-    desk, lesson = taught(risk={"confirm_above_notional": 1})
-    asked = only(ConfirmationRequested, propose(desk, NOW + MORNING))
-    command(desk, LessonApproved, NOW + MORNING, lesson=lesson)
-    assert only(TradeRejected, desk.apply(confirm(NOW + MORNING, asked.id))).reason == "losing pattern"
+    scene, lesson = taught(risk={"confirm_above_notional": 1})
+    asked = only(ConfirmationRequested, propose(scene, NOW + MORNING))
+    command(scene, LessonApproved, NOW + MORNING, lesson=lesson)
+    assert only(TradeRejected, scene.send(confirm(NOW + MORNING, asked.id))).reason == "losing pattern"
 
 
 def test_a_dismissed_lesson_does_not_return_with_the_next_search() -> None:
-    desk, lesson = taught(trust=True, min_trades=5)
-    command(desk, LessonDismissed, lesson=lesson)
+    scene, lesson = taught(trust=True, min_trades=5)
+    command(scene, LessonDismissed, lesson=lesson)
     for missing in range(9, 0, -1):
-        assert only(TradesReviewed, command(desk, ReviewRequested, NOW + 100 - 5 * missing)).missing == missing
-        round_trip(desk, NOW + 100 - 5 * missing, 101.0)
-    later = restored(desk.book, desk.snapshot())
-    assert only(LossesSearched, command(desk, ReviewRequested, NOW + 2 * DAY - 1)).tested == 0
+        assert only(TradesReviewed, command(scene, ReviewRequested, NOW + 100 - 5 * missing)).missing == missing
+        round_trip(scene, NOW + 100 - 5 * missing, 101.0)
+    later = restored(scene.desk.book, scene.snapshot())
+    assert only(LossesSearched, command(scene, ReviewRequested, NOW + 2 * DAY - 1)).tested == 0
     assert only(LossesSearched, command(later, ReviewRequested, NOW + 2 * DAY)).tested == 1
 
 
 def test_an_approval_at_the_expiry_is_refused() -> None:
-    desk, lesson = taught()
-    assert only(AlertRaised, command(desk, LessonApproved, NOW + 2 * DAY, lesson=lesson)).refuses
+    scene, lesson = taught()
+    assert only(AlertRaised, command(scene, LessonApproved, NOW + 2 * DAY, lesson=lesson)).refuses
 
 
 @pytest.mark.parametrize("learn", [True, False])
 def test_lessons_outlive_new_settings_unless_learning_ends(learn: bool) -> None:
     running = RunningBook("book")
-    running.desk, _ = taught(trust=True)
+    running.desk = taught(trust=True)[0].desk
     request = make_input(BookChangeRequested, NOW, "book", operator="ann", settings=settings_of(book_of(learn=learn)))
-    assert bool(all_of(LessonEnded, running.process([replace(request, seq=9)]))) != learn
-    assert bool(all_of(TradeRejected, propose(running.desk, NOW + MORNING))) == learn
+    assert bool(all_of(LessonEnded, running.process(replace(request, seq=running.desk.seq + 1)))) != learn
+    scene = restored(running.desk.book, running.desk.snapshot())
+    assert bool(all_of(TradeRejected, propose(scene, NOW + MORNING))) == learn
 
 
 def test_a_refused_signal_is_proposed_once_and_the_next_one_trades() -> None:

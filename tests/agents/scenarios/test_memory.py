@@ -10,21 +10,19 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
-from quorum.agents.memory.agent import situation_now
-from quorum.agents.memory.nearest import BLOCK, nearest
-from quorum.agents.memory.similar import similar
+from quorum.agents.memory.nearest import nearest
+from quorum.agents.memory.recall import history_of, similar_trades, situation_now
 from quorum.agents.memory.situation import DIMENSIONS
-from quorum.agents.running import continued
-from quorum.agents.series.evaluate import NO_CODE
+from quorum.agents.settings import continued
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, QuestionScreened, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import FundingPaid
-from quorum.schemas.events.trades import Neighbour, TradeClosed, TradesRecalled
+from quorum.schemas.events.trades import TradeClosed, TradesRecalled
 from quorum.schemas.events.verdicts import QuestionAsked
-from tests.agents.answers import filled, proposal, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, make_input, news
+from tests.agents.answers import filled, vote, wants
+from tests.agents.builders import BTC, ETH, bar, clock, confirm, make_book, make_input, news, target_book
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import fill_all, orders_in, set_position, targets
 
@@ -32,14 +30,12 @@ DAY = 1440
 WIN, LOSS, EVEN = 101.0, 99.0, 100.0
 
 
-def similar_now(desk: Desk, k: int, side: int, now: int) -> tuple[Neighbour, ...]:
-    return similar(desk.memory.state.history, situation_now(desk.view, k, side, now).vector, now, desk.memory.rag)
-
-
-def after(exits: Sequence[float], risk: dict[str, Any] | None = None, **rag: Any) -> Scene:
+def after(exits: Sequence[float], risk: dict[str, Any] | None = None, models: int = 0, **rag: Any) -> Scene:
     """Return a book that has bought 10 at 100 and sold them at each of `exits`, always in the same situation."""
-    scene = Scene(make_book(rag=rag, risk={"order_quantity": "10", "max_price_age_s": 10**8, **(risk or {})}))
-    scene.send(clock(0), bar(1, 100.0))
+    risk = {"order_quantity": "10", "max_price_age_s": 10**8, **(risk or {})}
+    strategy = {"mode": "consensus" if models else "advisory"}
+    scene = Scene(target_book(models=models, strategy=strategy, rag=rag, risk=risk))
+    scene.send(clock(0), bar(1, 100.0), *[vote(1, "BUY")] * bool(models))
     for number, price in enumerate(exits):
         round_trip(scene, 2 + number / 100, price)
     return scene
@@ -75,7 +71,7 @@ def test_the_gate(
     scene = after(exits, **rag)
     if restarts:
         scene.desk.restore(scene.snapshot())
-    answers = scene.send(clock(minutes), proposal(minutes, "long", 100.0))
+    answers = scene.send(clock(minutes), wants(minutes, "long"))
     recalled = only(TradesRecalled, answers)
     assert recalled.win_rate == rate
     assert [each.number for each in recalled.neighbours] == [*range(len(exits), 0, -1)][: len(recalled.neighbours)]
@@ -98,72 +94,78 @@ def test_the_gate(
     ],
 )
 def test_too_few_similar_trades_hold_an_entry_and_its_question(wins: int, rag: dict[str, Any], is_held: bool) -> None:
-    answers = after([WIN] * wins, **rag).send(clock(15), proposal(15, "long", 100.0))
+    answers = after([WIN] * wins, models=3, **rag).send(clock(15), wants(15, "long"))
     assert [each.reason for each in all_of(TradeRejected, answers)] == ["too few similar trades"] * is_held
     assert (len(all_of(QuestionScreened, answers)), len(all_of(QuestionAsked, answers))) == (is_held, not is_held)
 
 
 def test_the_models_are_still_asked_about_an_open_position() -> None:
-    scene = after([], first_trades=1)
+    scene = after([], models=3, first_trades=1)
     assert set_position(scene, "long", 2)
-    assert set_position(scene, "short", 3) < 0
+    fill_all(scene, scene.moment(vote(3, "SELL"), wants(3, "short")))
+    assert scene.held() < 0
     assert all_of(QuestionAsked, scene.send(clock(15)))
 
 
 def test_a_trade_has_half_the_weight_at_the_half_life() -> None:
     scene = after([LOSS, LOSS], half_life_days=10)
     round_trip(scene, 10 * DAY + 1.9, WIN)
-    assert only(TradesRecalled, scene.send(proposal(10 * DAY + 2, "long", 100.0))).win_rate == 0.5
+    assert only(TradesRecalled, scene.send(wants(10 * DAY + 2, "long"))).win_rate == 0.5
 
 
 def test_losses_in_another_situation_do_not_count() -> None:
     scene = after([LOSS] * 3)
     scene.market([101.0, 103.0, 106.0], 3)
-    assert not only(TradesRecalled, scene.send(proposal(6, "long", 106.0))).neighbours
+    assert not only(TradesRecalled, scene.send(wants(6, "long"))).neighbours
 
 
 def test_a_refused_reversal_still_closes_and_is_not_proposed_at_every_bar() -> None:
     scene = after([LOSS] * 3)
     assert set_position(scene, "short", 3) == -10, "losing longs say nothing about a short"
-    answers = scene.send(vote(4, "BUY"))
+    answers = scene.send(wants(4, "long"))
     assert only(TradeApproved, answers).reduce_only
     assert only(TradeRejected, answers).reason == "similar trades lost"
     assert not targets(fill_all(scene, answers) + scene.market([100.0] * 5, 5))
-    assert targets(scene.send(vote(10, "BUY"))) == ["long"]
+    assert targets(scene.send(wants(10, "long"))) == ["long"]
 
 
 def test_a_manual_trade_is_not_held_back() -> None:
     scene = after([LOSS] * 3, {"manual_trades": True})
-    assert all_of(TradeApproved, scene.send(proposal(3, "long", 100.0, request="by-hand")))
+    assert all_of(
+        TradeApproved,
+        scene.send(
+            make_input(TradeRequested, 3, "book", operator="ann", instrument=BTC, target="long", stop_price=90.0)
+        ),
+    )
 
 
 def test_an_add_belongs_to_the_trade_that_it_enlarges() -> None:
     scene = after([])
-    set_position(scene, "long", 2)
-    assert set_position(scene, "long", 3, adds=True) == 20
+    assert set_position(scene, 0.5, 2) == 5
+    assert set_position(scene, "long", 3) == 10
     set_position(scene, "flat", 4, WIN)
     trade = only(TradeClosed, scene.emitted)
-    assert (float(trade.pnl), trade.return_pct, trade.proposal) == (20, 1.0, only(TradesRecalled, scene.emitted).cause)
+    assert (float(trade.pnl), trade.return_pct, trade.proposal) == (10, 1.0, only(TradesRecalled, scene.emitted).cause)
 
 
 def test_a_trade_counts_once_its_last_part_has_filled_with_fees_and_funding() -> None:
     scene = after([])
-    entry = orders_in(scene.send(proposal(2, "long", 100.0)))["entry"]
+    entry = orders_in(scene.send(wants(2, "long")))["entry"]
     for part in ("4", "6"):
         scene.desk.restore(scene.snapshot())
         scene.send(replace(filled(entry, 100.0, part), id=f"in-{part}", fee=Decimal(1)))
     scene.send(make_input(FundingPaid, 3, BTC, amount=Decimal(13)))
-    leave = orders_in(scene.send(proposal(4, "flat", WIN)))["exit"]
+    leave = orders_in(scene.send(wants(4, "flat")))["exit"]
     scene.send(replace(filled(leave, WIN, "9"), id="out-9"))
-    assert not similar_now(scene.desk, 0, 1, at(4))
+    assert not history_of(scene.desk)
     trade = only(TradeClosed, scene.send(filled(leave, WIN, "1")))
     assert (float(trade.pnl), trade.return_pct) == (-5, -0.5)
-    assert [each.situation for each in scene.desk.memory.state.history] == [trade.situation]
+    assert [each.situation for each in history_of(scene.desk)] == [trade.situation]
 
 
 def test_a_confirmed_trade_keeps_the_situation_of_its_proposal() -> None:
     scene = after([], {"confirm_above_notional": 1})
-    asked = only(ConfirmationRequested, scene.send(proposal(DAY - 1, "long", 100.0)))
+    asked = only(ConfirmationRequested, scene.send(wants(DAY - 1, "long")))
     fill_all(scene, scene.send(confirm(DAY + 1, asked.id)))
     set_position(scene, "flat", DAY + 2)
     situation = only(TradeClosed, scene.emitted).situation
@@ -173,14 +175,15 @@ def test_a_confirmed_trade_keeps_the_situation_of_its_proposal() -> None:
 def test_the_memory_survives_a_change_of_the_book() -> None:
     desk = after([WIN, WIN, WIN, LOSS]).desk
     book = replace(make_book([ETH, BTC]), rag=RagSettings(max_trades=3))
-    assert similar_now(continued(desk, book, NO_CODE), 1, 1, at(3)) == similar_now(desk, 0, 1, at(3))[:3]
+    before, now = (similar_trades(each, each.holdings[BTC], 1) for each in (desk, continued(desk, book)))
+    assert (len(before), now) == (4, before[:3])
 
 
 def test_news_of_the_same_meaning_make_situations_closer() -> None:
     def vector(title: str) -> Any:
-        scene = after([])
+        scene = after([], models=3)
         scene.send(news(2, title))
-        return np.frombuffer(situation_now(scene.desk.view, 0, 1, at(3)).vector, np.int8).astype(int)
+        return np.frombuffer(situation_now(scene.desk, scene.desk.listed[0], 1).vector, np.int8).astype(int)
 
     rates = vector("The central bank will discuss interest rates")
     same, other = vector("Fed meeting on monetary policy is due"), vector("Developers publish a wallet app for phones")
@@ -189,7 +192,7 @@ def test_news_of_the_same_meaning_make_situations_closer() -> None:
 
 @pytest.mark.parametrize(("values", "within"), [((0, 1), 7), ((0, 1), 24), ((-127, 127), 10**7)])
 def test_the_scan_equals_a_full_sort(values: tuple[int, int], within: int) -> None:
-    vectors = np.random.default_rng(0).choice(np.array(values, np.int8), (BLOCK + 200, DIMENSIONS))
+    vectors = np.random.default_rng(0).choice(np.array(values, np.int8), (4_000, DIMENSIONS))
     squared = ((vectors.astype(int) - vectors[0]) ** 2).sum(axis=1).tolist()
     ranked = sorted(([i, d] for i, d in enumerate(squared) if d <= within), key=lambda row: (row[1], -row[0]))
     assert (

@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rollout.stages import successor_of
 from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of, objection
+from quorum.agents.rollout.stages import successor_of
 from quorum.agents.running import RunningBook
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
@@ -63,10 +63,12 @@ class Session:
 
     def __init__(self, book: Book, price: Callable[[int], float] = lambda step: 100.0 + step % 2) -> None:
         self.running, self.step, self.emitted, self._price = RunningBook("book", book), 0, list[Event](), price
+        self._seq = 0
         self.send(clock(-1))
 
     def send(self, event: Event) -> list[Event]:
-        answers = list(self.running.process([event]))
+        self._seq += 1
+        answers = self.running.process(replace(event, seq=self._seq))
         self.emitted += answers
         return answers
 
@@ -85,6 +87,7 @@ class Session:
             for request in reversed(self.ask()):
                 action = habits.get(request.model, holds)(self.step - 1)
                 self.send(verdict(request, action) if action else no_verdict(request))
+            self.send(clock((self.step - 1) * STEP))
         return self.emitted[first:]
 
     def command(self, kind: type[Event], **fields: Any) -> list[Event]:
@@ -99,7 +102,7 @@ class Session:
 
     def bias(self) -> ConsensusReached | None:
         assert self.running.desk is not None
-        return self.running.desk.strategy.state.votes.get(BTC)
+        return self.running.desk.holdings[BTC].signal.vote
 
 
 def with_full_vote(book: Book | None = None) -> Session:

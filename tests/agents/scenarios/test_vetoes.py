@@ -7,7 +7,6 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.agents.series.evaluate import Runtime
 from quorum.agents.state.voting import voting_setup
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
@@ -16,7 +15,6 @@ from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.events.decisions import ConfirmationRequested, ConsensusFailed
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.strategies.load import load
 from tests.agents.answers import expired, verdict
 from tests.agents.builders import BTC, backlog, bar, clock, confirm, news
 from tests.agents.scene import Scene, all_of, only
@@ -32,7 +30,7 @@ EITHER_VOTE = pytest.mark.parametrize(("action", "count"), [("BUY", 1), ("SELL",
 def scene_of(code: Code = ABOVE_100, models: int = 1, **sections: Any) -> Scene:
     """Return a book that asks one model every five minutes, and waits for it."""
     settings = {"strategy": {"mode": "advisory"}, "analysts": {"every_min": 5, "deadline_s": 6}}
-    scene = Scene(rule_book(code, models=models, **settings | sections), Runtime(load))
+    scene = Scene(rule_book(code, models=models, **settings | sections))
     scene.send(clock(0))
     return scene
 

@@ -10,7 +10,7 @@ from quorum.agents.breakers import board, faults, markets, strategy, timetable, 
 from quorum.agents.commands.dispatch import COMMANDS, is_allowed
 from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.order import NOT_RESTING
+from quorum.agents.common.order import NOT_RESTING, TOO_SMALL_ALONE
 from quorum.agents.common.position import sign
 from quorum.agents.consensus import chart, documents, outcomes, questions, tally, voting
 from quorum.agents.desk import Desk, Holding
@@ -192,6 +192,8 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
         desk.touch_waiting()
         if order.terms.role == "entry":
             progress.follow_end(desk, holding, order, event.reason if isinstance(event, OrderCanceled) else "")
+    elif isinstance(event, OrderCanceled) and event.reason == TOO_SMALL_ALONE:  # it has triggered
+        progress.give_up(desk, holding, -order.terms.side, "stop" if order.terms.role == "stop" else "take-profit")
     elif problem := faults.lost_stop(holding, order):
         board.halt(desk, holding.name, problem)
 

@@ -222,6 +222,8 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
     if is_final or (when is When.NEW_SIGNAL and opens):
         drop_leg(desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "target_price") else "refused")
         return
+    if entry.leg.schedule:  # it must not cross the spread much later, at its old size
+        entry.leg.schedule, entry.leg.is_firm, goal.sized_at = None, False, 0
     wait = holding.wait = holding.wait or Wait(goal.cause)
     wait.reasons[denial.reason] = logs_from
     if when is When.EXIT:

@@ -5,10 +5,15 @@ The book holds the symbol at one venue at a time. Its goal moves to another list
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from quorum.agents.common.money import ZERO, exact, moved_by_bps, plain
 from quorum.agents.common.rejections import MAX_LAG_NS, Denial
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.sizer import size_entries
+from quorum.agents.risk.decisions import reject
 from quorum.agents.risk.entries import try_out
+from quorum.agents.risk.room import Cut
 from quorum.agents.state.trading import Goal, Missing
 from quorum.schemas.events.decisions import Route
 
@@ -20,13 +25,17 @@ def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]
     is_asked = holding.permits.confirmations or holding.permits.checks
     if is_entering or is_asked or entry.leg.schedule or holding.held(holding.goal.side):
         return entries
-    routes = {each: _route(desk, each, entry) for each in holding.listings}
+    routes = {each: _route(desk, each, holding.goal, entry) for each in holding.listings}
     able = [each for each in holding.listings if not routes[each].excluded]
     best = min(able, key=lambda each: routes[each].net_price * entry.leg.side, default=holding)
     if not able:  # another listing may come back first
         holding.lead.wake_bar = holding.lead.market.bars + 1
+    if best is holding and _lags(holding):
+        earlier, holding.wait = holding.wait, None
+        reject(desk, holding, entry, Denial("stale price"), earlier)
+        return []
     if best is holding:
-        entry.routes = tuple(routes.values())
+        entry.routes = tuple(routes.values()) if able else ()
         return entries
     if not (holding.position.quantity or holding.orders.working):
         best.goal, best.ending, holding.goal, holding.wait = holding.goal, holding.ending, Goal(), None
@@ -35,12 +44,24 @@ def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]
     return []
 
 
-def _route(desk: Desk, listing: Holding, entry: Missing) -> Route:
+def _lags(listing: Holding) -> bool:
+    return max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS
+
+
+def _try_at(desk: Desk, listing: Holding, goal: Goal, entry: Missing) -> Cut | Denial:
+    """Size and judge a copy of an entry by a listing's own price and lots."""
+    own, leg = listing.goal, replace(entry.leg)
+    listing.goal = replace(goal, now=leg, adds=[]) if entry.leg is goal.now else replace(goal, now=None, adds=[leg])
+    denial = size_entries(desk, listing, max(desk.equity(), ZERO))
+    tried = denial or try_out(desk, listing, Missing(leg, entry.terms, leg.quantity, leg.stop, leg.take_profit))
+    listing.goal = own
+    return tried
+
+
+def _route(desk: Desk, listing: Holding, goal: Goal, entry: Missing) -> Route:
     price, side, limit = max(exact(listing.market.price), ZERO), entry.leg.side, entry.terms.limit
-    if max(each.market.priced_at for each in listing.listings) - listing.market.priced_at > MAX_LAG_NS:
-        excluded = "stale price"
-    else:
-        excluded = tried.reason if isinstance(tried := try_out(desk, listing, entry), Denial) else ""
+    tried = Denial("stale price") if _lags(listing) else _try_at(desk, listing, goal, entry)
+    excluded = tried.reason if isinstance(tried, Denial) else ""
     rests = (side * (price - limit) > ZERO if limit else desk.book.execution.rests) and not entry.terms.trigger
     fee_bps = desk.book.venue.at(listing.name).in_bps(listing.instrument, listing.market.price, side, rests=rests)
     net = max(moved_by_bps(price, side * fee_bps), ZERO)

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from types import ModuleType
 
-from quorum.agents.indicators import ema
 from quorum.agents.series.define import Definition
 from quorum.agents.series.loading import rule_in
 from quorum.connectors.files.consent import guard_keys
+from quorum.indicators import adjusted_close, ema
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.strategies.library import library
@@ -41,5 +41,6 @@ def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
     if book.strategy.rule != "ema_cross":
         return None
     cross = rule_in(code := library()["ema_cross"], load(code))
-    cross.function.__defaults__ = ema(book.features.ema_fast), ema(book.features.ema_slow)
+    periods = book.features.ema_fast, book.features.ema_slow
+    cross.function.__defaults__ = tuple(ema(each, adjusted_close) for each in periods)  # a dividend is no fall
     return replace(cross, reenters=book.strategy.mode != "advisory")  # the desk then waits for a new vote

@@ -26,8 +26,8 @@ ARG SOURCE_DATE_EPOCH=315532800
 RUN useradd --no-log-init --uid 10001 --no-create-home --shell /usr/sbin/nologin quorum \
     && install -d -o quorum -m 700 /trusted
 COPY --from=build /opt/quorum /opt/quorum
-# Compiled kernels and the digests of trusted code need a writable folder.
-ENV PATH=/opt/quorum/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 NUMBA_CACHE_DIR=/tmp/numba
+# The digests of trusted code need a writable folder.
+ENV PATH=/opt/quorum/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1
 # To keep the digests across restarts, mount a volume at /trusted and name it here, as docker-compose.yml does.
 ENV QUORUM_TRUST_DIR=/tmp/trusted
 ENV QUORUM_TRIAL_LOG=/tmp/trials.sqlite QUORUM_CACHE_DIR=/tmp/cache QUORUM_TOKEN_DIR=/tmp/tokens

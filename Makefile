@@ -53,18 +53,13 @@ test-standard: .venv/.ready #: Run the other tests that need no server
 test-slow nightly: WORKERS = $(shell expr $(CORES) + 2)
 
 .PHONY: test-slow
-test-slow: kernels #: Run the tests with Kafka, a browser, PostgreSQL and S3
+test-slow: .venv/.ready #: Run the tests with Kafka, a browser, PostgreSQL and S3
 	@QUORUM_TIER=slow $(PYTEST) -p tests.kafka
 
 .PHONY: nightly
 nightly: export QUORUM_TIER = nightly
-nightly: kernels lint docs crosscheck sdks versions local-model #: Run everything at full size, with long simulations and fuzzing
+nightly: lint docs crosscheck sdks versions local-model #: Run everything at full size, with long simulations and fuzzing
 	@$(PYTEST) -p tests.kafka
-
-# Otherwise every process of the tests would compile them at the same time.
-.PHONY: kernels
-kernels: .venv/.ready
-	@QUORUM_KERNELS=compiled .venv/bin/quorum replay examples/pair.yaml --out build/kernels --force >/dev/null
 
 .PHONY: lint
 lint: .venv/.ready ## Check style, format, layers and types
@@ -127,8 +122,8 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym --group dev \
-	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym \
+	    --extra fast --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --extra boost --extra stocks --group crosscheck --constraints requirements/dev.lock \
 	    --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \

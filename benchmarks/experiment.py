@@ -113,7 +113,7 @@ def main() -> None:
     parser.add_argument("--quick", action="store_true", help="only the first and the last run")
     arguments = parser.parse_args()
     with TemporaryDirectory(prefix="quorum-experiment-") as folder, TemporaryDirectory() as warm:
-        if not arguments.quick:  # compiling the kernels would flatter the speed-up
+        if not arguments.quick:  # cold caches would flatter the speed-up
             timed(write_matrix(Path(warm), len(STOPS), 5), "--workers=1")
         matrix, first = write_matrix(Path(folder), arguments.backtests, arguments.days), None
         for name, seconds, files in runs(matrix, is_quick=arguments.quick):

@@ -39,7 +39,6 @@ from benchmarks.live_load import FLIP_HZ, FLIPS, book_file, flip, tick
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
-from quorum.runtime import jit
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderRequested
@@ -177,7 +176,6 @@ def paper(output: Path, *arguments: str) -> None:
     with output.open("ab") as file:
         for stream in (1, 2):
             os.dup2(file.fileno(), stream)
-    jit.process.forced = None  # as for a user
     sys.argv = ["quorum", "paper", *arguments]
     run()
 

@@ -150,7 +150,7 @@ def _timed(variants: dict[str, bool], seed: int) -> tuple[Outcome, float]:
 
 @cache
 def _warm_up() -> None:
-    """Compile the kernels outside the measurement, and hide the modules from the garbage collector."""
+    """Import everything outside the measurement, and hide the modules from the garbage collector."""
     Simulation(0).run()
     gc.collect()
     gc.freeze()

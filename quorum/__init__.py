@@ -1,6 +1,6 @@
 """An event-sourced trading system in which language models vote and never have the last word.
 
-Each public name is imported when it is first used, so `import quorum` loads neither numba nor Arrow.
+Each public name is imported when it is first used, so `import quorum` loads neither numpy nor Arrow.
 """
 
 TYPE_CHECKING = False  # not from typing: until `quorum.runtime.import_path` has run, a module may be a stranger's file

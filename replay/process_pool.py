@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import closing, contextmanager
-from functools import partial
 from typing import Protocol, TypeVar
 
 from loky import BrokenProcessPool, ProcessPoolExecutor
@@ -18,7 +17,6 @@ from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
 from quorum.connectors.files.consent import Handover
-from quorum.runtime import jit
 from quorum.runtime.import_path import make_safe, safe_variables
 
 Task = TypeVar("Task")
@@ -53,7 +51,7 @@ class LocalPool:
 
         def feed(worker: int) -> None:
             if (index := next(waiting, None)) is not None:
-                running[self._submit(worker, partial(_one_of, len(tasks), worker, work), tasks[index])] = worker, index
+                running[self._submit(worker, work, tasks[index])] = worker, index
 
         self._is_busy = True
         for worker in range(len(self._executors)):
@@ -125,13 +123,6 @@ def _executor() -> ProcessPoolExecutor:
     with safe_imports():  # the executor's locks start a resource tracker
         inherited = os.getpid(), Handover.of_this_process()
         return ProcessPoolExecutor(1, context=_Context(), initializer=_follow, initargs=inherited)
-
-
-def _one_of(count: int, worker: int, work: Callable[[Task], Result], task: Task) -> Result:
-    """Run one of `count` similar tasks. All of them count towards compiling, which the first worker announces."""
-    jit.process.announces &= worker == 0
-    with jit.repeated(count):
-        return work(task)
 
 
 def _follow(parent: int, handover: Handover) -> None:

@@ -32,7 +32,6 @@ from quorum.reports.measures.price_samples import PriceSampler
 from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
-from quorum.runtime import jit
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -62,7 +61,6 @@ class Run:
         self.unanswered: tuple[str, ...] = ()
         """Sentences about the questions that models were not asked or did not answer."""
         self._stopped = threading.Event()
-        self._compiled_before_s = jit.process.compiled_s
 
     def _opened(self) -> Archive:
         return open_archive(self.settings.archive, self.book, self.settings.start_ns, self.settings.end_ns)
@@ -128,7 +126,7 @@ class Run:
             self._source = self._opened()
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
-        began = self._clock_s()
+        began = time.perf_counter()
         settings, source, past = self.settings, self._source, self._past
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
@@ -159,7 +157,7 @@ class Run:
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
         if past:
             facts["warm_up"] = msgspec.to_builtins(past.used(is_enough=engine.warmed))
-        facts["timing"] = timing(engine.seq, self._clock_s() - began, self._compiled_s())
+        facts["timing"] = timing(engine.seq, time.perf_counter() - began)
         if isinstance(log, NoLog):
             if log.started_at is None:
                 raise ArchiveError(f"{settings.out}: {NO_EVENT}")
@@ -174,13 +172,6 @@ class Run:
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
         return finish(out, facts, report=settings.report, written=log, tally=tally, prices=sampled)
-
-    def _clock_s(self) -> float:
-        """Return the time on a clock that stands still while kernels compile."""
-        return time.perf_counter() - self._compiled_s()
-
-    def _compiled_s(self) -> float:
-        return jit.process.compiled_s - self._compiled_before_s
 
 
 def run_facts(
@@ -205,10 +196,9 @@ def run_facts(
     }
 
 
-def timing(entries: int, replayed_s: float, compiled_s: float = 0.0) -> dict[str, object]:
-    """Return the figures that depend on the machine. `compiled_s` is the time spent compiling before that."""
+def timing(entries: int, replayed_s: float) -> dict[str, object]:
+    """Return the figures that depend on the machine."""
     return {
-        **({"compiled_s": round(compiled_s, 3)} if compiled_s else {}),
         "replayed_s": round(replayed_s, 3),
         "events_per_s": round(entries / replayed_s),
         **_peak_memory(),

@@ -11,7 +11,6 @@ from logging import getLogger
 from types import FrameType
 from typing import NoReturn
 
-from quorum.runtime import jit
 from quorum.runtime.crashes import CRASHED
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -58,8 +57,6 @@ def stop_on_signal() -> Iterator[threading.Event]:
         yield stopping
     finally:
         ended.set()
-        if signaled and jit.process.compiler.locked():
-            log.info("all parts have stopped; the exit waits for the compiler, unless there is another signal")
         for each, handler in previous_handlers.items():
             signal.signal(each, handler)
 

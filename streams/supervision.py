@@ -14,7 +14,6 @@ from contextlib import closing, suppress
 from logging import getLogger
 from typing import Self
 
-from quorum.runtime import jit
 from quorum.runtime.crashes import note_crash
 from quorum.runtime.garbage_collection import tune_collector
 from quorum.schemas.errors import QuorumError, UnprotectedError
@@ -26,10 +25,9 @@ Explain = Callable[[str, BaseException], str]
 log = getLogger("quorum.worker")
 
 
-def tune_interpreter(spare_share: float = 0.0) -> None:
-    """Set up this process for short pauses. The command line calls this once. See `jit.compile_in_background`."""
+def tune_interpreter() -> None:
+    """Set up this process for short pauses. The command line calls this once."""
     tune_collector(has_batches=True)
-    jit.compile_in_background(spare_share)
 
 
 class Part(ABC):

@@ -22,9 +22,8 @@ from hypothesis.internal.conjecture import providers
 
 from benchmarks.realdata import REAL_DATA
 from quorum.connectors.environment import VARIABLES, WITHHELD, keys_in
-from quorum.runtime import jit
 from tests.seaweedfs import KEY_ID, NO_SEAWEEDFS, SECRET, running_seaweedfs
-from tests.tiers import TIER, WITHOUT_SERVERS, sized
+from tests.tiers import sized
 
 MISSING_DATA = "missing data: "
 
@@ -38,11 +37,6 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "ci"))
 if settings().derandomize:
     # Hypothesis also draws the literals of our imported modules. Examples would depend on which tests ran before.
     pytest.MonkeyPatch().setattr(providers, "is_local_module_file", lambda _: False)
-
-# Tests run machine code, except in the first two tiers, which must not wait for the compiler. The commands that tests
-# start decide for themselves. QUORUM_KERNELS sets the mode of both.
-if "QUORUM_KERNELS" not in os.environ:
-    jit.process.forced = "interpreted" if TIER in WITHOUT_SERVERS else "compiled"
 
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:  # as after `nohup make test &`; some tests send SIGINT
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -9,12 +9,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from quorum.runtime import jit
-
 PATIENCE_S = 300.0
 """Longest wait, in seconds. Healthy tests need a fraction of it, even on a busy machine."""
 FIRST_USE_S = 60.0
-"""CPU seconds allowed for importing libraries and compiling kernels."""
+"""CPU seconds allowed for importing libraries."""
 
 
 def is_reached(is_done: Callable[[], bool], timeout_s: float = PATIENCE_S) -> bool:
@@ -43,15 +41,14 @@ class CpuLimit:
 def cpu_limit(seconds: float, what: str = "it") -> Iterator[CpuLimit]:
     """Fail if the block uses more CPU time.
 
-    Garbage collection, imports and compilation do not count: their cost depends on which tests ran before.
+    Garbage collection and imports do not count: their cost depends on which tests ran before.
     """
     limit, modules, began = CpuLimit(seconds), len(sys.modules), time.process_time()
     gc.disable()
     try:
-        with jit.load_numba().core.event.install_recorder("numba:compiler_lock") as compiling:
-            yield limit
+        yield limit
         used_s = time.process_time() - began
     finally:
         gc.enable()
-    is_first_use = bool(compiling.buffer) or len(sys.modules) > modules
+    is_first_use = len(sys.modules) > modules
     assert used_s < limit.seconds + (FIRST_USE_S if is_first_use else 0), f"{what} took {used_s:.1f} CPU seconds"

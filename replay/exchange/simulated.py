@@ -240,7 +240,7 @@ class SimulatedExchange:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
         if not (self._with_orders or self._clearing.watched or self._carry.awaits_row):
             return hi
-        return first_touch(frame.kind, frame.instrument, frame.occurred_at, frame.values, *self.watch, lo, hi)
+        return first_touch(self.watch, frame, lo, hi)
 
     def absorb(self, frame: Frame, lo: int, hi: int) -> None:
         """Accept rows [lo, hi), which affect no order."""

@@ -5,8 +5,12 @@ from __future__ import annotations
 from math import inf
 from typing import NamedTuple
 
-from quorum.agents.common.frame import BAR, QUOTE, Floats, Ints
-from quorum.agents.common.kernels import in_place, inlined
+import numpy as np
+
+from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame, Ints
+
+FIRST_ROWS = 256
+"""Rows that are compared at first. Each further look takes four times as many, so an early touch stays cheap."""
 
 
 class Bounds(NamedTuple):
@@ -30,48 +34,23 @@ class Watch(NamedTuple):
     """float64[instruments, 4]: see Bounds; infinite if no price matters."""
 
 
-@inlined
-def bounds_of(bounds: Floats, k: int) -> Bounds:
-    """Read an instrument's bounds."""
-    return Bounds(bounds[k, 0], bounds[k, 1], bounds[k, 2], bounds[k, 3])
+def first_touch(watch: Watch, frame: Frame, lo: int, hi: int) -> int:
+    """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`.
 
-
-@inlined
-def touches(kind: int, occurred_at: int, values: Floats, i: int, wake_at: int, bounds: Bounds) -> bool:
-    """Return whether an event may affect a working order. False positives are possible, false negatives are not."""
-    at = occurred_at
-    if kind == BAR:
-        at = occurred_at - 1
-        buy_low = sell_low = values[i, 2]
-        buy_high = sell_high = values[i, 1]
-    elif kind == QUOTE:
-        sell_low = sell_high = values[i, 0]
-        buy_low = buy_high = values[i, 1]
-    else:
-        buy_low = sell_low = buy_high = sell_high = values[i, 0]
-    return (
-        at >= wake_at
-        or buy_low <= bounds.buy_below
-        or sell_low <= bounds.sell_below
-        or buy_high >= bounds.buy_above
-        or sell_high >= bounds.sell_above
-    )
-
-
-@in_place
-def first_touch(
-    kind: Ints,
-    instrument: Ints,
-    occurred_at: Ints,
-    values: Floats,
-    wake_at: Ints,
-    bounds: Floats,
-    lo: int,
-    hi: int,
-) -> int:
-    """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`."""
-    for i in range(lo, hi):
-        k = instrument[i]
-        if touches(kind[i], occurred_at[i], values, i, wake_at[k], bounds_of(bounds, k)):
-            return i
+    False positives are possible, false negatives are not.
+    """
+    count = FIRST_ROWS
+    while lo < hi:
+        rows = slice(lo, min(lo + count, hi))
+        kind, k, (first, second, third) = frame.kind[rows], frame.instrument[rows], frame.values[rows, :3].T
+        is_bar, ask = kind == BAR, np.where(kind == QUOTE, second, first)
+        buy_below, sell_below, buy_above, sell_above = watch.bounds.take(k, axis=0).T
+        touches = frame.occurred_at[rows] - is_bar >= watch.wake_at.take(k)
+        touches |= (ask <= buy_below) | (first <= sell_below) | (ask >= buy_above) | (first >= sell_above)
+        if is_bar.any():  # so far, only its open was compared
+            low, high = third, second
+            touches |= is_bar & ((low <= buy_below) | (low <= sell_below) | (high >= buy_above) | (high >= sell_above))
+        if touches[row := int(touches.argmax())]:
+            return lo + row
+        lo, count = rows.stop, 4 * count
     return hi

@@ -13,18 +13,18 @@ from pathlib import Path
 from textwrap import indent
 
 import pytest
+from quorum.agents.risk.breakers.board import breach
+from quorum.agents.strategy import exits as managing
 
 from deploy.reference import documents
 from quorum.agents.common.frame import Frame
-from quorum.agents.risk.breakers.board import breach
-from quorum.agents.strategy import exits as managing
 from quorum.agents.goals.moves import ANY_PRICE, Tighten
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
-from tests.agents.answers import filled, proposal
+from tests.agents.answers import filled, wants
 from tests.agents.builders import BTC, ETH, bar, make_book, make_input
 from tests.agents.scenarios.test_breaker_table import Stage
 from tests.agents.scenarios.test_exits import Position
@@ -47,7 +47,7 @@ def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) ->
         path.write_text(text if section else code, "utf-8")
     script = "from tests.agents.test_extending import *; use_the_breaker(); use_the_exits(); read_the_reference()"
     script += "; use_the_exit_with_state()"
-    environment = os.environ | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}", "QUORUM_KERNELS": "interpreted"}
+    environment = os.environ | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
     subprocess.run([sys.executable, "-c", script], cwd=tmp_path, env=environment, check=True)
 
 
@@ -62,7 +62,7 @@ def use_the_breaker() -> None:
         stage = Stage(**settings)
         assert len(all_of(BreakerTripped, stage.send(filled(stage.order(2), 100, fee=fee)))) == trips
     assert [(trip.rule, trip.key, trip.value, trip.limit) for trip in stage.trips()] == [("fee", BTC, 11, 10)]
-    assert only(TradeRejected, stage.send(proposal(3, "short", 100.0))).reason == "breaker"
+    assert only(TradeRejected, stage.send(wants(3, "short"))).reason == "breaker"
     stage = Stage(max_fees=10)
     btc, eth = stage.order(2), stage.order(2, key=ETH)
     stage.send(*(filled(order, 100, "1", fee="4", number=n) for n, order in enumerate((btc, btc, eth))))
@@ -90,7 +90,7 @@ def use_the_exits() -> None:
         assert [position.trade_at(price) for price in prices] == [[]] * (len(prices) - 1) + [["early exit 100"]]
     for exits, skipped in (({"close_loser_min": 1}, 0), ({"close_at_atr": 2}, 2)):
         desk = Position(exits).desk
-        assert desk.scan(Frame.of_events([bar(5, 99.0), bar(6, 99.0)], desk.view.instruments), 0, 2) == skipped
+        assert desk.scan(Frame.of_events([bar(5, 99.0), bar(6, 99.0)], desk.instruments), 0, 2) == skipped
     position = Position({"close_at_atr": 2})
     assert [position.trade_at(price) for price in (103.9, 104, 100)] == [[], ["early exit 100"], []]
     assert Position({"close_at_atr": 1, "add_every_atr": 1}).trade_at(102) == ["early exit 100"]

@@ -83,12 +83,8 @@ def test_a_voter_imports_nothing_through_an_empty_entry_of_pythonpath(monkeypatc
 
 def test_numba_takes_no_settings_from_the_working_directory() -> None:
     Path(".numba_config.yaml").write_text("cache_dir: planted\nboundscheck: 0\nnum_threads: 0")
-    for loading in (
-        "import quorum.runtime.jit; quorum.runtime.jit.load_numba()",
-        "import quorum.strategies.numba_translation",
-    ):
-        program = f"{loading}; import numba; print(numba.config.CACHE_DIR, numba.config.BOUNDSCHECK)"
-        assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
+    program = "from quorum.research.experiments.sweep_loops import config; print(config.CACHE_DIR, config.BOUNDSCHECK)"
+    assert subprocess.check_output([sys.executable, "-c", program], text=True).split() == ["None"]
 
 
 def test_an_experiment_writes_through_no_link() -> None:

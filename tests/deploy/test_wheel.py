@@ -56,7 +56,7 @@ def test_the_wheel_contains_exactly_the_tracked_package_files(site: Path) -> Non
 def test_the_installed_package_works_beside_a_foreign_agents_package(site: Path, tmp_path: Path) -> None:
     shutil.copytree(ROOT / "examples", tmp_path / "examples")
     command = [sys.executable, "-m", "quorum.cli", "replay", "examples/btc.yaml", "--to", "2024-01-02", "--out", "run"]
-    environment = os.environ | {"PYTHONPATH": str(site), "QUORUM_KERNELS": "interpreted"}  # compiling takes a minute
+    environment = os.environ | {"PYTHONPATH": str(site)}
     ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stderr
     assert (tmp_path / "run" / "report.html").is_file()

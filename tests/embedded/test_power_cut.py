@@ -95,7 +95,7 @@ def test_a_power_cut_after_any_sync_loses_nothing_that_was_seen(pragma: str, is_
     done = subprocess.run(
         [sys.executable, "-m", "tests.embedded.test_power_cut", tmp_path / "cut", pragma],
         cwd=Path(__file__).parents[2],
-        env=os.environ | {"LD_PRELOAD": str(shim), "QUORUM_KERNELS": "interpreted"},
+        env=os.environ | {"LD_PRELOAD": str(shim)},
         capture_output=True,
         text=True,
         check=False,

@@ -158,9 +158,7 @@ def visit(url: str, answer: str = "") -> tuple[int, str]:
 def test_a_trade_is_confirmed_once_through_its_link(
     kafka: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name, value in (
-        settings_of(kafka) | {"XDG_CONFIG_HOME": str(tmp_path), "QUORUM_KERNELS": "interpreted"}
-    ).items():
+    for name, value in (settings_of(kafka) | {"XDG_CONFIG_HOME": str(tmp_path)}).items():
         monkeypatch.setenv(name, value)
     monkeypatch.setenv("QUORUM_ALERT_LINK_SECRET", "s" * 32)
     port = free_port()

@@ -39,8 +39,6 @@ risk: {{max_order_delay_s: 600}}
 venue: {{latency_ms: 5, taker_bps: 2, slippage_bps: 1}}
 """
 WORSE_VENUE = f"""
-from quorum.runtime import jit
-jit.process.forced = "interpreted"  # compiling would slow the executor, an effect that was not planted
 {NO_BACKLOG}
 from msgspec.structs import replace
 from quorum.replay.exchange.simulated import SimulatedExchange

@@ -67,7 +67,7 @@ class VenueSession(Session):
         return response
 
     def environment(self, *arguments: str) -> dict[str, str]:
-        return super().environment() | KEYS | {"QUORUM_KERNELS": "interpreted"}
+        return super().environment() | KEYS
 
     def executor(self, prelude: str = "") -> subprocess.Popen[bytes]:
         self._prelude = prelude

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -12,12 +13,13 @@ import pytest
 
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import Bars, bars_table
-from quorum.research.experiments import sweep_shortcut
+from quorum.research.experiments import plain_books
 from quorum.research.experiments.sweep import SharedData, book_with, settings_of, sweep
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import build_book
+from quorum.strategies.library import library
 from tests.tiers import sampled
 
 NAME, ROWS, BOOKS = "X/USD@test", 120, 25
@@ -37,7 +39,6 @@ CHOICES: dict[str, list[Any]] = {
     "instruments.0.shortable": [True, False],
     "features.ema_fast": [1, 2, 3],
     "features.ema_slow": [4, 9, 30],
-    "strategy.rule": ["ema_cross"] * 3 + ["rule.py"],
     "risk.order_pct": [1, 10, 17.3, 24.5],
     "risk.order_quantity": [None, None, 1, "2.5"],
     "risk.max_position_pct": [25, 100],
@@ -47,15 +48,6 @@ CHOICES: dict[str, list[Any]] = {
     "venue.latency_ms": [0, 0, 100, 100, 5_999, 6_000],
     "venue.max_volume_pct": [None, 10, 10, 0.01],
 }
-RULES = "LONG if cross > 0 else FLAT if cross < 0 else last", "cross or last", "cross", "0.5 * cross or last"
-RULE = """\
-from quorum import FLAT, LONG, rule
-from quorum.indicators import crosses, sma
-
-@rule
-def follow(bar, last, cross=crosses(sma(2), sma(5))):
-    return {}
-"""
 
 
 def market(folder: Path, seed: int, bar_min: int = 1, volume: float = 1e5) -> Sources:
@@ -78,7 +70,6 @@ def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) ->
     choose = Random(seed).choice
     bar_min, taken = choose([1, 1, 60, 1_440]), 0
     shared = SharedData(market(tmp_path, seed, bar_min), book_with(BOOK, {}))
-    (tmp_path / "rule.py").write_text(RULE.format(choose(RULES)))
     for _ in range(BOOKS):
         setting = {path: choose(values) for path, values in CHOICES.items()}
         setting |= {"features.bar_s": 60 * bar_min, "mark_every_min": min(1_440, bar_min * choose([1, 7, 60]))}
@@ -131,8 +122,22 @@ def test_leaves_bars_without_volume_to_the_core(tmp_path: Path) -> None:
     assert SharedData(market(tmp_path, 0, volume=0), book).by_shortcut(book, {}) is None
 
 
+def test_leaves_a_users_file_to_the_core_whatever_its_name(tmp_path: Path) -> None:
+    (tmp_path / "ema_cross.py").write_text(library()["ema_cross"].source.replace("12", "3"))
+    book = build_book(with_values(BOOK, {"strategy.rule": "ema_cross.py"}), tmp_path / "book.yaml")
+    assert SharedData(market(tmp_path, 0), book).by_shortcut(book, {}) is None
+
+
+def test_a_sweep_has_the_same_outcomes_without_numba(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    settings, sources = settings_of({"features.ema_slow": [4, 6, 8, 10]}), market(tmp_path, 0)
+    compiled = list(sweep(BOOK, settings, sources, workers=1))
+    for name in ("numba", "quorum.research.experiments.sweep_shortcut"):
+        monkeypatch.setitem(sys.modules, name, None)
+    assert list(sweep(BOOK, settings, sources, workers=1)) == compiled
+
+
 def test_a_sweep_fails_if_the_core_does_not_confirm_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     settings, sources = settings_of({"venue.min_fee": [50, 60, 70, 80]}), market(tmp_path, 0)
-    monkeypatch.setattr(sweep_shortcut, "_has_only", lambda *_: True)
+    monkeypatch.setattr(plain_books, "_has_only", lambda *_: True)
     with pytest.raises(QuorumError, match="shortcut and a replay disagree"):
         list(sweep(BOOK, settings, sources, workers=1))

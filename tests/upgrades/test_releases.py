@@ -83,7 +83,7 @@ def test_a_planted_incompatibility_is_caught(name: str, version: str, tmp_path: 
     source = path.read_text("utf-8")
     assert old in source
     path.write_text(source.replace(old, new), "utf-8")
-    environment = {**os.environ, "PYTHONPATH": str(ROOT), "QUORUM_KERNELS": "interpreted"}
+    environment = {**os.environ, "PYTHONPATH": str(ROOT)}
     done = subprocess.run(
         [sys.executable, "-c", CHECK, finding, version],
         cwd=tmp_path,

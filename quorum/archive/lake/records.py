@@ -17,7 +17,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.archive.lake import journal
+from quorum.archive.lake import journal, ticks
 from quorum.archive.lake.chain_elements import Manifest
 from quorum.archive.lake.chains import segment_of
 from quorum.archive.lake.columns import envelope, form_of, kind_of, of_whole_events
@@ -169,9 +169,7 @@ def _event_files(topic: str, partition: int, first: int, records: pa.Table) -> I
 def _tables_by_kind(topic: str, records: pa.Table) -> Iterator[tuple[str, pa.Table]]:
     """Yield tables that together have a row for each record."""
     if topic == "ticks":
-        from quorum.archive.lake.ticks import regular_ticks  # noqa: PLC0415 - numba is slow to import, and readers do not need it
-
-        regular, records = regular_ticks(records)
+        regular, records = ticks.regular_ticks(records)
         yield from regular.items()
     for lo in range(0, len(records), _AT_ONCE):
         yield from _decoded(topic, records.slice(lo, _AT_ONCE))

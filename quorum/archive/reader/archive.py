@@ -40,7 +40,6 @@ from quorum.archive.reader.rows import Rows
 from quorum.archive.reader.series import SERIES, may_read_series, read_series
 from quorum.archive.reader.session_closes import SessionCloses
 from quorum.connectors.files.untrusted_paths import file_sha256
-from quorum.runtime import jit
 from quorum.schemas.base import MARKET, Event, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -52,8 +51,6 @@ GROUP_BYTES = 1 << 20
 """Approximate size of a group of small files that are read together, which saves the cost per call."""
 AHEAD = 2
 """Number of groups per sequence to read ahead. A third would push them out of the CPU cache."""
-SAMPLE_ROWS = 1_000
-"""Number of rows from which the size of the whole time span is estimated."""
 ROWS_PER_INSTRUMENT = 32_768
 """Rows to read at once for each instrument of a small book. More would mostly cost memory."""
 BUFFERED_ROWS = 2 * READ_ROWS
@@ -155,14 +152,11 @@ class Archive:
         dedup = Deduplicator(
             tuple(each.id for each in self._book.instruments), of_lake=any(file.of_lake for file in self.files)
         )
-        read, coarse_bars = 0, CoarseBarFilter(self._book)
+        coarse_bars = CoarseBarFilter(self._book)
         has_ticks = any(file.kind != "bars" for file in self._market_files())
         # Bars are read fast enough by one thread. With two, the allocator keeps up to 30 MB more.
         with _reading_threads(2 if has_ticks else 1) as pool:
             for merged in map(coarse_bars.apply, dedup.read(lambda: merge(self._streams(pool)))):
-                read += len(merged)
-                if read >= SAMPLE_ROWS and len(merged):
-                    jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
                 rows = merged if self._places is None else merged.of(self._places[merged.instrument])
                 self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
                 for lo in range(0, len(rows), batch_rows):
@@ -177,11 +171,6 @@ class Archive:
     def series(self) -> Iterator[Event]:
         """Return the numbers that were published in the time span as events. A replay gets them with its frames."""
         return self._events(("series",), frozenset((MARKET, *self.instruments)))
-
-    def _ahead_of(self, now: int) -> float:
-        """Return the time after `now`, as a multiple of the time before it."""
-        first, last = self.span
-        return (last - now) / (now - first) if now > first else 0.0
 
     def texts(self, since_ns: int = 0) -> Iterator[Event]:
         """Return tweets and news in the total order, limited to the book's text keys if it names any."""

@@ -145,10 +145,7 @@ def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str])
 
 
 def _to_numpy(column: pa.ChunkedArray) -> Numbers:
-    """Return a numeric column without nulls as a writable array, without a copy if possible.
-
-    All frames then have arrays of the same type, so that the kernels that take them are compiled only once.
-    """
+    """Return a numeric column without nulls as a writable array, without a copy if possible."""
     found: Numbers = column.to_numpy()
     if found.flags.writeable:
         return found

@@ -88,8 +88,6 @@ def _print_summary(summary: Summary | Unlogged) -> None:
     timing, digest = summary.timing, summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
     speed = f"{timing['replayed_s']} s ({timing['events_per_s']:,} events/s)"
     say(f"{summary.run['journal_entries']:,} events in {speed}{digest}")
-    if "compiled_s" in timing:
-        say(f"Compiling took another {timing['compiled_s']} s; later replays reuse the result.")
     if summary.log != "full":
         say(f"{NOT_AUDITABLE[summary.log].capitalize()}.")
 

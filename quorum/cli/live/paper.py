@@ -25,8 +25,6 @@ if TYPE_CHECKING:
     from quorum.streams.hosting.process import Process
     from quorum.streams.ops.changes import Start
 
-SPARE_SHARE = 0.02
-"""Share of the time that kernels may take before they are compiled: about 200 prices a second."""
 STOPPED = "its positions stay open, and the same command continues it"
 UNCHANGED = "the file is not applied, and the book continues as it was"
 START_S = 15.0
@@ -72,7 +70,7 @@ def paper(
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
     from quorum.streams.supervision import tune_interpreter
 
-    tune_interpreter(SPARE_SHARE)
+    tune_interpreter()
     book = load_live_book(file, overrides)
     if not book.accounts:
         refuse_options(ctx, "a book without `accounts`", "confirm", "cannot_withdraw")

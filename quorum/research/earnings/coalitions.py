@@ -136,7 +136,7 @@ def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> Played:
         raise BookError(f"with {', '.join(sorted(silent)) or 'no voter'} silent, the replay fails: {error}") from None
     start, end = (int(shared.frames[i].observed_at[i]) if shared.frames else run.now for i in (0, -1))
     equity = {day: value for day, value in log.equity.items() if _day(start) <= day < _day(end)}
-    equity[_day(end)] = run.desk.view.equity()
+    equity[_day(end)] = run.desk.equity()
     return Played(
         profit=quantize(subtract(equity[_day(end)], book.cash), CENT),
         profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},

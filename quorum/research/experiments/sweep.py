@@ -1,8 +1,8 @@
 """Runs one book over one archive with many settings. Shared work is done once.
 
-Each worker process decodes the archive once. Settings share the answers to their questions and the indicators of their
-rule. Each outcome equals that of `quorum replay` with the same book. Plain books take `sweep_shortcut.py`, and the core
-then repeats the best of them.
+Each worker process decodes the archive once. Settings share the answers to their questions, and each loads its strategy
+anew. Each outcome equals that of `quorum replay` with the same book. If numba is installed, plain books take
+`sweep_shortcut.py`, and the core then repeats the best of them.
 """
 
 from __future__ import annotations
@@ -12,8 +12,9 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
 from functools import cache, cached_property, partial
+from importlib.util import find_spec
 from itertools import accumulate, product
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 import numpy as np
@@ -39,8 +40,7 @@ from quorum.reports.measures.price_samples import PriceSampler, price_times
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch, ranked
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
-from quorum.research.experiments.sweep_shortcut import Shortcut, is_plain
-from quorum.runtime import jit
+from quorum.research.experiments.plain_books import is_plain
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -55,7 +55,9 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.rundir import Prices
 from quorum.storage.trial_log import trial_of
-from quorum.strategies.shared_indicators import SharedIndicators
+
+if TYPE_CHECKING:
+    from quorum.research.experiments.sweep_shortcut import Shortcut
 
 MAX_SETTINGS = 100_000
 CHECKED = 3
@@ -139,8 +141,7 @@ def replay_each(
 ) -> Generator[Result | None, None, None]:
     """Yield the result of each task in order; None if its process died. Each process reads the book's data once."""
     if workers == 1:
-        with jit.repeated(len(tasks)):
-            shared = SharedData(sources, book)
+        shared = SharedData(sources, book)
         yield from (work(shared, task) for task in tasks)
     else:
         open_archive(sources.archive, book, sources.start_ns, sources.end_ns)  # fails before any process starts
@@ -196,7 +197,7 @@ def ask_models(
 
 
 class SharedData:
-    """Data shared by the runs of one process: market data, texts, answers and indicators."""
+    """Data shared by the runs of one process: market data, texts and answers."""
 
     def __init__(self, sources: Sources, book: Book, warm_from_ns: int = 0) -> None:
         """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
@@ -205,7 +206,6 @@ class SharedData:
         past = Past(sources.archive, book, sources.start_ns, warm_from_ns)
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
-        self._indicators = SharedIndicators(self.data.inputs)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
         self._noted = source.unmodeled
         self._sampled: dict[tuple[int, int], Prices] = {}
@@ -220,12 +220,10 @@ class SharedData:
         try:
             self._check_bars(book.features.bar_s)
             run = Backtest(book, self.data, self.answers.for_run(book), sink=log)
-            run.on_marks = log.accounts.append
-            with self._indicators.used_by(run.desk):
-                run.complete()
+            run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
-        closes = dict(zip(run.desk.view.instruments, run.desk.market.state.prices.tolist(), strict=True))
+        closes = {each.name: each.market.price for each in run.desk.listed}
         times, equity = marked_equity(log.accounts, book, log.first_clock, self._priced, closes)
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
@@ -244,12 +242,12 @@ class SharedData:
     @gc_paused()
     def by_shortcut(self, book: Book, setting: Setting) -> Outcome | None:
         """Return the same as `outcome`, or None if that takes the core."""
-        if self.data.inputs or not self.frames or not is_plain(book):
+        if self.data.inputs or not self.frames or not is_plain(book) or not find_spec("numba"):
             return None
         try:
             self._check_bars(book.features.bar_s)
             run, log = Backtest(book, self.data), SweepLog()
-            traded = self._shortcut.trade(run.desk)
+            traded = self._shortcut.trade(run)
         except QuorumError:
             return None
         if traded is None:
@@ -259,7 +257,9 @@ class SharedData:
 
     @cached_property
     def _shortcut(self) -> Shortcut:
-        return Shortcut(self.frames, self._indicators)
+        from quorum.research.experiments.sweep_shortcut import Shortcut  # noqa: PLC0415 - imports numba
+
+        return Shortcut(self.frames)
 
     def _measured(self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats) -> Outcome:
         """Complete an outcome that has only its counts."""

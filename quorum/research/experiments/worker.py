@@ -89,7 +89,7 @@ def _shared_data(job: Job, book: Book) -> SharedData:
     return _loaded[key]
 
 
-LIBRARIES = ("numpy", "numba", "textblob", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
+LIBRARIES = ("numpy", "textblob", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
 """Libraries whose version may change what a voter or a user's model answers."""
 
 

@@ -1,0 +1,132 @@
+"""The loops of a sweep's shortcut. They are the only code that numba compiles, and need `quorum-trading[fast]`.
+
+They use no fast-math, so floats have the same bits as in Python. Integers have 64 bits, and overflow silently.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import chdir, nullcontext
+from math import floor, log10
+from pathlib import Path
+from typing import NamedTuple, TypeVar, cast
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.runtime.import_path import STANDARD_LIBRARY
+
+# numba reads settings from the working directory. A stranger's file there can name a cache, whose code numba would run.
+with chdir(STANDARD_LIBRARY) if Path(".numba_config.yaml").exists() else nullcontext():
+    from numba import njit
+    from numba.core import config
+config._config_fname = ""  # noqa: SLF001 - numba has no switch for it
+config.reload_config()  # type: ignore[no-untyped-call]
+
+Function = TypeVar("Function", bound=Callable[..., object])
+Average = tuple[float, float, float]
+"""An EMA's period, the number of bars that it has seen, and its mean so far."""
+MAX_UNITS = 2.0**61
+"""Three amounts below this add up within 64 bits."""
+ERROR = 1e-14
+"""Bound on the relative error of the few float operations behind a size or a limit."""
+SIZE_DIGITS = 12
+"""The sizer rounds a quantity to so many digits, and then down to lots."""
+KEEP = 2
+"""In place of a side: the rule does not know."""
+
+
+class Terms(NamedTuple):
+    """A book's numbers for `account`. Money is in a unit that divides every amount, and quantities are in lots."""
+
+    cash: int
+    tick_value: int
+    """Of one lot."""
+    fee_step: int
+    fee_numerator: int
+    fee_denominator: int
+    """With the numerator: the fee on `tick_value`, in steps."""
+    lots: int
+    """Size of an entry; -1 if it is `order_share` of equity."""
+    order_share: float
+    max_share: float
+    min_notional: float
+    lot_size: float
+    lot_decimals: int
+
+
+def _compiled(function: Function) -> Function:
+    """Compile a function that creates no array at its first call, and cache the machine code on disk."""
+    return cast("Function", njit(cache=True, error_model="numpy", _nrt=False)(function))
+
+
+@_compiled
+def _next_average(average: Average, close: float) -> Average:
+    period, bars, mean = average
+    weight = 1.0 / (bars + 1.0) if bars < period else 2.0 / (period + 1.0)
+    return period, bars + 1.0, mean + weight * (close - mean)
+
+
+@_compiled
+def cross(closes: Floats, fast: Average, slow: Average, sides: Ints) -> None:
+    """Write the side of the library's `ema_cross` after each bar."""
+    for i in range(len(closes)):
+        fast, slow = _next_average(fast, closes[i]), _next_average(slow, closes[i])
+        is_warm = fast[1] >= fast[0] and slow[1] >= slow[0]
+        sides[i] = KEEP if not is_warm or fast[2] == slow[2] else 1 if fast[2] > slow[2] else -1
+
+
+@_compiled
+def decide(sides: Ints, lowest: int, turns: Ints) -> int:
+    """Write each turn's row, the side held before, the side wanted and the side reached. Return their number.
+
+    Orders after the last bar never fill.
+    """
+    count = held = 0
+    for i in range(len(sides)):
+        wanted = max(sides[i], lowest)
+        if wanted != KEEP and wanted != held:  # noqa: PLR1714 - faster without the tuple
+            turns[count, 0], turns[count, 1], turns[count, 2] = i, held, wanted
+            if i + 1 < len(sides):
+                held = wanted
+            turns[count, 3], count = held, count + 1
+    return count
+
+
+@_compiled
+def _whole_lots(lots: float, terms: Terms) -> int:
+    """Round as the sizer does. Return -1 if that has too few digits for single lots."""
+    if lots <= 0.0:
+        return -1
+    decimals = SIZE_DIGITS - 1 - floor(log10(lots * terms.lot_size))
+    return int(lots + 0.5 * 10.0**-decimals / terms.lot_size) if decimals >= terms.lot_decimals else -1
+
+
+@_compiled
+def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Terms, after: Ints) -> int:
+    """Write the cash and the signed lots after each turn. Return the sum of the fees, or -1 to give up.
+
+    Each turn has its close and its fill's price in ticks, and the lots that its fills may take of the volume.
+    """
+    cash, held, fees = terms.cash, 0, 0
+    for n in range(len(turns)):
+        unit, lots = closes[n] * terms.tick_value, 0
+        if turns[n, 2]:
+            equity, error = cash + held * unit, (abs(cash) + abs(held) * unit) * ERROR
+            least, most = (equity - error) * terms.order_share / unit, (equity + error) * terms.order_share / unit
+            if terms.lots >= 0:
+                least = most = float(terms.lots)
+            if (lots := _whole_lots(least, terms)) != _whole_lots(most, terms):
+                return -1
+            largest = (lots + 1) * max(closes[n], float(fills[n])) * terms.tick_value  # limits act before rounding
+            if lots * unit <= terms.min_notional or largest >= (equity - error) * terms.max_share:
+                return -1
+        if turns[n, 1] != turns[n, 3]:
+            for change in (-held, lots * turns[n, 3]):
+                size = abs(float(change)) * fills[n] * max(terms.tick_value, terms.fee_numerator)
+                if max(size, abs(cash), fees) > MAX_UNITS or abs(held) + lots > volumes[n]:
+                    return -1
+                fee, rest = divmod(abs(change) * fills[n] * terms.fee_numerator, terms.fee_denominator)
+                fee = (fee + (2 * rest + fee % 2 > terms.fee_denominator)) * terms.fee_step  # half to even
+                cash, fees = cash - change * fills[n] * terms.tick_value - fee, fees + fee
+            held = lots * turns[n, 3]
+        after[n, 0], after[n, 1] = cash, held
+    return fees

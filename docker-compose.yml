@@ -21,8 +21,8 @@ x-worker: &worker
   environment: &environment
     QUORUM_KAFKA_BOOTSTRAP: kafka:19092
     QUORUM_KAFKA_NAMESPACE: ${QUORUM_KAFKA_NAMESPACE:-}
-    QUORUM_HEALTH_NAMES: sequencer,desk,gateway,executor,feed,archiver,alerts # host names that Prometheus scrapes
-    QUORUM_TRUST_DIR: /trusted # outlives the container: a desk needs a book's old files to reach the new ones
+    QUORUM_HEALTH_NAMES: sequencer,desk,strategy,gateway,executor,feed,archiver,alerts # host names that Prometheus scrapes
+    QUORUM_TRUST_DIR: /trusted # outlives the container: strategies need their old files, and the key of their states
   volumes:
     - ${QUORUM_BOOKS:-./examples}:/books:ro
     - trusted:/trusted
@@ -98,6 +98,10 @@ services:
   desk:
     <<: *worker
     command: [ops, worker, desk, "/books/${QUORUM_BOOK:-live.yaml}", --worker, desk-1, --host, 0.0.0.0, --port, "9100"]
+
+  strategy:
+    <<: *worker
+    command: [ops, worker, strategy, "/books/${QUORUM_BOOK:-live.yaml}", --worker, strategy-1, --host, 0.0.0.0, --port, "9100"]
 
   gateway:
     <<: *worker

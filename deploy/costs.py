@@ -12,13 +12,13 @@ import yaml
 MODULE = Path(__file__).parent / "terraform"
 HOURS = 730
 BROKERS = KEYS = 3
-LOGINS = 10
-"""Four roles, archiver, alerts, prices, venue, operator and admin. Each has three secrets."""
+LOGINS = 11
+"""Five roles, archiver, alerts, prices, venue, operator and admin. Each has three secrets."""
 
 
 def monthly_usd(size: Mapping[str, Any], use: Mapping[str, int], price: Mapping[str, Any]) -> dict[str, float]:
     """Return the cost of each item."""
-    tasks = 4 * size["workers_per_role"] + 2 + use["feeds"] + use["accounts"]
+    tasks = 5 * size["workers_per_role"] + 2 + use["feeds"] + use["accounts"]
     task_hour = (size["cpu"] * price["vcpu_hour"] + size["memory"] * price["memory_gb_hour"]) / 1024
     return {
         "MSK brokers": BROKERS * HOURS * price["broker_hour"][size["broker"]],

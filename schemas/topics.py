@@ -36,6 +36,7 @@ Role = Literal[
     "sequencer",
     "desk",
     "strategy",
+    "external",
     "gateway",
     "executor",
     "archiver",
@@ -53,6 +54,11 @@ JOURNAL = "journal"
 CONTROL = "control"
 REQUESTS = "verdict-requests"
 VERDICTS = "verdicts"
+TARGETS = "targets"
+EXTERNAL_TARGETS = "external-targets"
+"""For other programs. They reach only books with `strategy.rule: external`, and cannot answer for a risk file."""
+TARGET_TOPICS = (TARGETS, EXTERNAL_TARGETS)
+STRATEGY_STATES = "strategy-states"
 CALLS = "model-calls"
 ORDERS = "orders"
 FILLS = "fills"
@@ -118,7 +124,7 @@ TOPICS: tuple[Topic, ...] = (
         name="ticks",
         events=(market.TradeTicked, market.QuoteTicked),
         written_by=("prices",),
-        read_by=("sequencer", "bars", "prices", "venue"),
+        read_by=("sequencer", "bars", "prices", "venue", "external"),
         key="instrument",
         retention_days=7,
         is_input=True,
@@ -127,7 +133,7 @@ TOPICS: tuple[Topic, ...] = (
         name="bars",
         events=(market.BarClosed,),
         written_by=("prices", "bars"),
-        read_by=("sequencer", "prices"),
+        read_by=("sequencer", "prices", "external"),
         key="instrument",
         retention_days=30,
         is_input=True,
@@ -210,7 +216,15 @@ TOPICS: tuple[Topic, ...] = (
         name="targets",
         events=(targets.TargetsStated, targets.StrategyFailed, targets.EntryChecked, targets.HaltRequested),
         written_by=("strategy",),
-        read_by=("sequencer", "strategy"),
+        read_by=("sequencer",),
+        is_input=True,
+    ),
+    Topic(
+        name="external-targets",
+        events=(targets.TargetsStated,),
+        written_by=("external", "operator"),
+        read_by=("sequencer",),
+        partitions=1,
         is_input=True,
     ),
     _FILLS,
@@ -251,7 +265,7 @@ TOPICS: tuple[Topic, ...] = (
         name="journal",
         events=(control.ClockTicked, control.BacklogFound),
         written_by=("sequencer",),
-        read_by=("desk", "sequencer", "gateway", "executor", "venue", "alerts"),
+        read_by=("desk", "strategy", "sequencer", "gateway", "executor", "venue", "alerts"),
     ),
     Topic(
         name="verdict-requests",
@@ -338,7 +352,7 @@ TOPICS: tuple[Topic, ...] = (
             lifecycle.SoftwareChanged,
         ),
         written_by=("desk",),
-        read_by=("sequencer", "desk", "gateway", "executor", "venue", "alerts"),
+        read_by=("sequencer", "desk", "strategy", "gateway", "executor", "venue", "alerts"),
     ),
     Topic(
         name="alerts",
@@ -362,6 +376,13 @@ TOPICS: tuple[Topic, ...] = (
         events=(operations.StateSaved,),
         written_by=("desk",),
         read_by=("desk", "executor"),
+        compacted=True,
+    ),
+    Topic(
+        name="strategy-states",
+        events=(operations.StrategySaved,),
+        written_by=("strategy",),
+        read_by=("strategy",),
         compacted=True,
     ),
     Topic(
@@ -397,10 +418,15 @@ TOPICS: tuple[Topic, ...] = (
 )
 
 TOPICS_OF = {kind: tuple(each.name for each in TOPICS if kind in each.events) for t in TOPICS for kind in t.events}
-"""The topics that may contain each event type. Only an executor's events have two."""
+"""The topics that may contain each event type. Only targets and an executor's events have two."""
 TOPIC_OF: dict[type[Event], str] = {kind: names[0] for kind, names in TOPICS_OF.items()}
 """The first of them. A journal and a run's log do not tell paper from real money, so they use only this name."""
 EVENT_TYPES: tuple[type[Event], ...] = tuple(TOPICS_OF)
+
+
+def topic_for(event: Event) -> str:
+    """Return the topic to publish an event on. Targets that name no journal entry are another program's."""
+    return EXTERNAL_TARGETS if type(event) is targets.TargetsStated and not event.saw else TOPIC_OF[type(event)]
 
 
 def identity(event: Event) -> str:

@@ -12,7 +12,7 @@ from confluent_kafka import KafkaException, Message
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError, RecreatedError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TOPIC_OF
+from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TARGET_TOPICS, TARGETS, TOPIC_OF
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.event_log import E, EventLog
 from quorum.streams.executor.topics import history
@@ -114,7 +114,8 @@ class KafkaLog(EventLog):
 
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
         """Search one partition after the other."""
-        for place in self._reachable(places_of([TOPIC_OF[types[0]]])):
+        topic = TOPIC_OF[types[0]]
+        for place in self._reachable(places_of(TARGET_TOPICS if topic == TARGETS else [topic])):
             read = 0
             for block in newest_first(self.kafka, *place):
                 marked = (each for each in reversed(block) if any(mark in (each.value() or b"") for mark in marks))

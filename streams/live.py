@@ -32,17 +32,17 @@ from quorum.streams.journal.sharing import Readers
 from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable
 from quorum.streams.kafka.membership import Membership
-from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
-from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.shutdown import END_S
+from quorum.streams.strategy.app import StrategyPart
 from quorum.streams.supervision import Part, Probe, Threads, supervise, tune_interpreter
 
-Role = Literal["sequencer", "desk", "gateway", "executor"]
-ROLES: tuple[Role, ...] = ("sequencer", "desk", "gateway", "executor")
-BUSIEST: tuple[Role, ...] = ("desk", "sequencer", "executor")
+Role = Literal["sequencer", "desk", "strategy", "gateway", "executor"]
+ROLES: tuple[Role, ...] = ("sequencer", "desk", "strategy", "gateway", "executor")
+BUSIEST: tuple[Role, ...] = ("desk", "sequencer", "executor", "strategy")
 """The order in which roles get their own process. The gateway gets none: it mostly waits."""
 BOOKS_PER_DESK = 50
 """Number of books for which a further desk is worth its memory."""
@@ -100,7 +100,6 @@ class Worker:
         self._name, self._start, self._extra_roles = name, start, dict(extra_roles or {})
         self._desk: DeskPart | None = None
         self._may_idle = may_idle
-        self._gateway_partitions: Callable[[], list[int]] = list
         self._clock, self._pace, self._readers = SteadyClock(), Pace(), Readers()
         health.probe("clock", self._clock.reason)
 
@@ -113,6 +112,7 @@ class Worker:
         makers: dict[Role, Callable[[], Part]] = {
             "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
             "executor": partial(member, "executor", ORDERS, partial(PaperExecutor, self._kafka, clock=self._clock)),
+            "strategy": partial(StrategyPart, self._kafka, self._name, self._clock),
             "gateway": self._gateway,
         }
         parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role != "desk"}
@@ -133,8 +133,6 @@ class Worker:
             reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
             self._health.probe("kafka", lambda: reachability.reason)
             helpers |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
-        if "gateway" in self._roles:
-            helpers["predictors"] = self._predictors
         if "desk" in self._roles:
             lag = JournalLag(
                 self._kafka,
@@ -172,17 +170,9 @@ class Worker:
         from quorum.streams.models.gateway import Gateway  # noqa: PLC0415
 
         def make(books: Sequence[Book]) -> Part:
-            gateway = Gateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
-            self._gateway_partitions = lambda: gateway.partitions
-            return gateway
+            return Gateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
 
         return FollowingPart(self._registry, attrgetter("asked"), make)
-
-    def _predictors(self) -> Predictors:
-        def owns(book: str) -> bool:
-            return partition_of(book) in self._gateway_partitions()
-
-        return Predictors(KafkaLog(self._kafka), self._registry, owns, self._clock)
 
 
 class DeskPart(FaustPart):

@@ -103,6 +103,12 @@ variable "model_secrets" {
   default     = []
 }
 
+variable "strategy_secrets" {
+  description = "Environment variables for the strategy workers. Name QUORUM_STATE_KEY if a strategy keeps a state."
+  type        = set(string)
+  default     = []
+}
+
 variable "alert_secrets" {
   description = "Environment variables that alerts.yaml names. The alerts worker runs if books_folder has that file."
   type        = set(string)

@@ -10,12 +10,12 @@ locals {
   # `user` is the Kafka login. Tasks of one `group` share their IAM roles and their secrets.
   services = merge(
     {
-      for pair in setproduct(["sequencer", "desk", "gateway", "executor"], range(1, local.size.workers_per_role + 1)) :
+      for pair in setproduct(["sequencer", "desk", "strategy", "gateway", "executor"], range(1, local.size.workers_per_role + 1)) :
       join("-", pair) => {
         group   = pair[0]
         user    = pair[0]
         command = [pair[0]]
-        secrets = [for name in var.model_secrets : name if pair[0] == "gateway"]
+        secrets = concat([for name in var.model_secrets : name if pair[0] == "gateway"], [for name in var.strategy_secrets : name if pair[0] == "strategy"])
       }
     },
     { archiver = { group = "archiver", user = "archiver", command = ["archiver", "--lake", local.lake], secrets = [] } },
@@ -43,7 +43,7 @@ locals {
   )
 
   # Roles without a worker here get no Kafka user, and so no rights.
-  kafka_roles = ["sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "prices", "texts", "venue", "operator", "viewer"]
+  kafka_roles = ["sequencer", "desk", "strategy", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "prices", "texts", "venue", "external", "operator", "viewer"]
   in_use      = concat(["operator"], [for service in local.services : service.user])
   acl_users = flatten([
     for role in local.kafka_roles :

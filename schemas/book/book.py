@@ -443,6 +443,11 @@ class Book(Section, frozen=True, kw_only=True):
         """Every Python file that the book contains, each once."""
         return tuple(dict.fromkeys(code_in(self)))
 
+    @property
+    def hosted_code(self) -> list[Code]:
+        """The files that the strategy's host runs: the strategy and the risk file, but no voter."""
+        return [code for code in (self.strategy.code, self.risk.code) if code]
+
 
 def decode_book(data: bytes) -> Book:
     """Decode the JSON of a book. Raises msgspec.DecodeError, also if a setting is out of bounds."""

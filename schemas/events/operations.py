@@ -44,6 +44,10 @@ class AccountSaved(StateSaved, frozen=True, kw_only=True):
     """A snapshot of the paper executor's account of a book after journal entry `seq`."""
 
 
+class StrategySaved(StateSaved, frozen=True, kw_only=True):
+    """A snapshot of a live strategy, and of its replica of the desk, after journal entry `seq`."""
+
+
 class JournalProcessed(Event, frozen=True, kw_only=True):
     """A desk has processed the journal up to and including `seq` and published everything that follows from it."""
 

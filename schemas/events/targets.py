@@ -10,6 +10,8 @@ from quorum.schemas.fields import FEW, PER_INSTRUMENT, Count, Name, Note, Percen
 
 Unit = Literal["fraction", "weight"]
 """What a size counts: parts of the full position that the book's `risk` settings give, or shares of equity."""
+HOST_PREFIX = "host/"
+"""Begins the ids of a live risk file's answers. Another program must not use one first, to suppress that answer."""
 
 
 class Levels(Record, frozen=True, kw_only=True):
@@ -80,6 +82,8 @@ class TargetsStated(Event, frozen=True, kw_only=True):
     """A number that the producer raises at each start. Answers with a lower one than the book has seen are ignored."""
     tolerance_pct: Percentage | None = None
     """A position that is this near to its weight, in percent of equity, is not resized."""
+    bars_needed: Count = 0
+    """Number of bars that must still close before the strategy can decide on every instrument."""
 
 
 class StrategyFailed(Event, frozen=True, kw_only=True):

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
-from typing import Any, cast
+from typing import Any, Protocol, cast
 
 import faust
 from aiokafka import ConsumerRecord
@@ -74,14 +74,26 @@ class JournalTransport(Transport):
     Consumer = _JournalConsumer
 
 
-def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path | None = None) -> faust.App:
-    """Build the desk's Faust application.
+class JournalAgent(Protocol):
+    """Processes the journal: the desk, or the host of the strategies."""
+
+    async def on_assigned(self, _app: object, assigned: set[TP], **_: object) -> None:
+        """Note which partitions this worker has after a rebalance."""
+
+    def process(self, partition: int, records: Iterable[JournalRecord]) -> None:
+        """Process consecutive records of a partition."""
+
+
+def make_app(
+    kafka: Kafka, agent: JournalAgent, *, group: str = "desk", worker: str = "", data_dir: Path | None = None
+) -> faust.App:
+    """Build a Faust application that passes the journal to an agent.
 
     With a fixed `worker` name, the worker gets its partitions back immediately after a crash.
     """
     app = fausthost.make_app(
         kafka,
-        "desk",
+        group,
         JournalTransport,
         worker=worker,
         data_dir=data_dir,
@@ -94,25 +106,25 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
         kafka.name(JOURNAL), key_type=bytes, value_type=bytes, key_serializer="raw", value_serializer="raw"
     )
 
-    app.on_partitions_assigned.connect(cast("Any", desk.on_assigned), weak=True)  # receivers outlive their app
+    app.on_partitions_assigned.connect(cast("Any", agent.on_assigned), weak=True)  # receivers outlive their app
 
     @app.agent(journal, concurrency=1)
     async def decide(stream: faust.StreamT[bytes]) -> None:
         loop, ended = asyncio.get_running_loop(), threading.Event()
         try:
             async for event in stream.events():
-                await loop.run_in_executor(None, _process, desk, cast("Records", event.message.value), ended)
+                await loop.run_in_executor(None, _process, agent, cast("Records", event.message.value), ended)
         finally:
             ended.set()
 
     return app
 
 
-def _process(desk: DeskAgent, records: Records, ended: threading.Event) -> None:
+def _process(agent: JournalAgent, records: Records, ended: threading.Event) -> None:
     """Process records until the agent has ended. The next desk finds the rest by the books' positions."""
     pending = (each for each in records if not ended.is_set())
     converted = (JournalRecord(each.partition, each.offset, each.value or b"", each.headers) for each in pending)
-    desk.process(records[0].partition, converted)
+    agent.process(records[0].partition, converted)
 
 
 class DeskAgent:

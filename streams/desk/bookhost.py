@@ -10,10 +10,13 @@ from itertools import islice
 import msgspec
 
 from quorum.agents.common.money import plain, total
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
+from quorum.agents.ingestion import indicators
 from quorum.agents.running import RunningBook, locked_in, positions_in
+from quorum.agents.settings import strategy_of
 from quorum.replay.code_version import Software, this_software
-from quorum.schemas.base import Event, derived_event, derived_id
+from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.actions import ActionApplied
@@ -21,7 +24,8 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
 from quorum.schemas.events.placements import OtherHoldingChanged
-from quorum.schemas.fields import MAX_BLOB_BYTES
+from quorum.schemas.events.targets import TargetsStated
+from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.streams.desk.progress import processed
 
@@ -42,6 +46,7 @@ class HostState(msgspec.Struct, frozen=True):
     outputs: bytes
     software: Software
     unanswered: list[Repeatable] = []
+    strategy_needs: int = 0
 
 
 def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) -> Iterator[Repeatable]:
@@ -90,6 +95,19 @@ class BookHost:
         self.unanswered: list[Repeatable] = []
         """Requests of which the executor may have no copy."""
         self.failure: ProcessingFailed | None = None
+        self._strategy_needs = 0
+        """Number of bars that the strategy still needed at its last answer; 1 until its first."""
+
+    @property
+    def due(self) -> int:
+        """Time of the next clock entry that the book needs, in ns."""
+        return NEVER if self.failure else self.running.due
+
+    @property
+    def awaits_strategy(self) -> bool:
+        """Whether the desk waits for an answer of the strategy or the risk file."""
+        desk = self.running.desk
+        return desk is not None and (desk.answers.overdue_at != NEVER or desk.approvals.checking is not None)
 
     def feed(self, entries: Sequence[Event]) -> list[Event]:
         """Process entries in order, skipping those already processed, and return the resulting events.
@@ -105,8 +123,7 @@ class BookHost:
         emitted: list[Event] = []
         try:
             for entry in new:
-                emitted += self.running.process(entry)
-                self.seq, self.now = entry.seq, entry.observed_at
+                emitted += self._process(entry)
         except StoppedError as error:
             emitted.append(self.stop(error, new[-1].observed_at))
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
@@ -121,6 +138,16 @@ class BookHost:
             if type(event) is not ProcessingFailed:  # it belongs to an entry that has not been processed
                 self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
         return emitted
+
+    def _process(self, entry: Event) -> list[Event]:
+        before = self.running.desk
+        events, desk = self.running.process(entry), self.running.desk
+        self.seq, self.now = entry.seq, entry.observed_at
+        if type(entry) is TargetsStated:
+            self._strategy_needs = entry.bars_needed
+        elif desk is not before and desk and (before is None or strategy_of(before.book) != strategy_of(desk.book)):
+            self._strategy_needs = int(desk.awaits_answers)
+        return events
 
     def stop(self, error: StoppedError, now: int) -> ProcessingFailed:
         """Stop the book and return the event that reports why."""
@@ -157,7 +184,13 @@ class BookHost:
     def saved(self) -> StateSaved:
         """Return the compressed state with the journal position that it reflects."""
         saved = HostState(
-            self.running.snapshot(), self.orders, self.requests, self.outputs, self.software, self.unanswered
+            self.running.snapshot(),
+            self.orders,
+            self.requests,
+            self.outputs,
+            self.software,
+            self.unanswered,
+            self._strategy_needs,
         )
         state = zlib.compress(msgspec.msgpack.encode(saved), COMPRESSION)
         fields = {"seq": self.seq, "state": state, "state_sha256": sha256(state).hexdigest()}
@@ -175,7 +208,7 @@ class BookHost:
                 return False
         except (msgspec.MsgspecError, QuorumError, ValueError, KeyError, IndexError, zlib.error):
             return False
-        self.running, self.software = running, state.software
+        self.running, self.software, self._strategy_needs = running, state.software, state.strategy_needs
         self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs
         self.seq, self.now, self.unanswered = saved.seq, saved.observed_at, state.unanswered
         return True
@@ -185,7 +218,7 @@ class BookHost:
 
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
-        desk = self.running.desk
+        needed, desk = self.bars_needed, self.running.desk
         held, listed = (positions_in(desk), desk.listed) if desk else ({}, [])
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
@@ -195,6 +228,8 @@ class BookHost:
             due=self.running.due,
             orders=self.orders,
             requests=self.requests,
+            bars_needed=needed,
+            warm_at=self.warm_at(needed),
             gross_quantity=plain(total(each.copy_abs() for each in held.values())),
             positions=held if len(held) <= MOST_NAMED else None,
             working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
@@ -205,9 +240,9 @@ class BookHost:
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this book has emitted the same events as the desk that reported some progress.
 
-        The state is left out, because it may be absent.
+        Estimates and the state are left out, because they may be absent.
         """
-        ignored = "gross_quantity", "positions", "working_orders", "manual", "locked"
+        ignored = "bars_needed", "warm_at", "gross_quantity", "positions", "working_orders", "manual", "locked"
         own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
         return own == published
 
@@ -219,3 +254,22 @@ class BookHost:
             " saves its state, then start this one"
         )
         return StoppedError("software", published.id, published.seq + 1, reason)  # an earlier one counts as overcome
+
+    @property
+    def bars_needed(self) -> int:
+        """How many bars must close before the book can decide. A strategy file says that in its answers."""
+        desk = self.running.desk
+        if desk is None or desk.book.strategy.code or desk.book.strategy.rule == "external":
+            return self._strategy_needs
+        return max(self._strategy_needs, indicators.bars_needed(desk.book) - min(x.market.bars for x in desk.listed))
+
+    def warm_at(self, needed: int) -> int:
+        """Return the time in ns at which `needed` more bars will have closed; 0 if none are needed.
+
+        Assumes that a bar closes in every interval.
+        """
+        desk = self.running.desk
+        if desk is None or not needed or not self.now:
+            return 0
+        bar_ns = desk.book.features.bar_s * NS_PER_S
+        return min((self.now // bar_ns + needed) * bar_ns, LATEST_NS - 1)

@@ -12,7 +12,7 @@ from typing import Protocol
 from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.schemas.events.operations import StateSaved
-from quorum.schemas.topics import JOURNAL, SNAPSHOTS, TOPIC_OF
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPIC_OF
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import backwards, bounds, read_back
 from quorum.streams.kafka.records import header_of, heads_of, read_own
@@ -49,7 +49,7 @@ def restore(
     """Restore each of `books`, by key, from its newest intact state, and return the journal offsets to resume from.
 
     The offset is 0 for a book without a state. With `before`, states that resume at a later offset are skipped. So are
-    a desk's states that do not belong to the journal. The topic is read once for all books.
+    the states of desks and strategies that do not belong to the journal. The topic is read once for all books.
 
     With `since_upgrade`, the state of the last upgrade counts even if it is later than `before`. Other software has
     decided until then, so those entries cannot be repeated.
@@ -62,7 +62,7 @@ def restore(
         if key is None or not (is_in_reach or (since_upgrade and name != message.key())):
             continue
         saved = read_own(message, StateSaved)
-        if saved and topic == SNAPSHOTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
+        if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
             continue
         if saved is not None and books[key].restore(saved):

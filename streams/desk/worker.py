@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
 
@@ -203,6 +204,10 @@ class DeskPartition:
             del published[differing]
         self._resume_at = dict.fromkeys(self.hosts, offset)
         self._meter.caught_up(self.hosts.values())
+        for name, host in self.hosts.items():
+            if needed := host.bars_needed:
+                until = datetime.fromtimestamp(host.warm_at(needed) // NS_PER_S, UTC).isoformat()
+                log.info("needs more bars before it trades", extra={"book": name, "bars": needed, "until": until})
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
 
     def _replay(

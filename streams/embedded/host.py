@@ -172,7 +172,7 @@ class Host(Part):
             with until_stopped():
                 while not self.trading.desk.running.is_retired:
                     yield 0
-                    due = min(self._next_tick, self.trading.due)
+                    due = min(self._next_tick, self.trading.due, self.trading.desk.due)
                     longest_s = HOLD_S if self._open.written else POLL_S
                     self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, longest_s))
                     self.inbox.wake.clear()
@@ -235,7 +235,7 @@ class Host(Part):
         entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
         if max(len(stored), len(queued)) == PAGE:
             self.inbox.wake.set()  # clock entries wait until no older inputs are left
-        elif now >= self._next_tick:
+        elif now >= self._next_tick or self._entries.last.get(self._name, 0) < self.trading.desk.due <= now:
             self._next_tick = now - now % TICK_NS + TICK_NS
             if self._settings:
                 self._entries.append_clock(self._name, now, entries)
@@ -249,7 +249,8 @@ class Host(Part):
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
         self._open.add(written, records, len(queued), stored)
-        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not self.trading.desk.failure
+        desk = self.trading.desk
+        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not (desk.failure or desk.awaits_strategy)
         if may_hold and can_wait and not self.inbox.is_awaited:
             return
         self._commit(now)
@@ -258,11 +259,16 @@ class Host(Part):
         self._decided.sent(self._steady())
 
     def _journal(self, entries: Sequence[Event], letters: Iterable[RecordRefused], now: int) -> Written:
-        """Return entries and dead letters, with all that follows from them."""
+        """Return entries and dead letters, a clock entry if the desk now has to decide, and all that follows."""
         written: Written = [(JOURNAL, entry) for entry in entries]
         for letter in letters:
             written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
-        return written + self._decide(entries, now)
+        written += self._decide(entries, now)
+        if (desk := self.trading.desk).due <= desk.now:
+            tick: list[Event] = []
+            self._entries.end_moment(self._name, tick)
+            written += _with_topics(tick) + self._decide(tick, now)
+        return written
 
     def _commit(self, now: int) -> None:
         done, self._open = self._open, Uncommitted()

@@ -13,7 +13,18 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import RecordRefused, StateSaved
-from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, ORDERS, REQUESTS, SNAPSHOTS, TOPIC_OF
+from quorum.schemas.topics import (
+    CONTROL,
+    DEAD_LETTERS,
+    FILLS,
+    JOURNAL,
+    ORDERS,
+    REQUESTS,
+    SNAPSHOTS,
+    TARGETS,
+    TOPIC_OF,
+    topic_for,
+)
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.embedded.inbox import Inbox
 from quorum.streams.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
@@ -109,7 +120,7 @@ class EmbeddedLog(EventLog):
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
         topic, since = TOPIC_OF[types[0]], span.lo - MAX_SKEW_NS if span else 0
         for row in takewhile(
-            lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in PUBLIC else topic)
+            lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in {*PUBLIC, TARGETS} else topic)
         ):
             if any(mark in row.value for mark in marks) and isinstance(event := self.store.event(row), types):
                 yield event
@@ -143,7 +154,7 @@ class EmbeddedPublisher:
         self._last_offset = 0
 
     def send(self, event: Event) -> None:
-        topic, inbox = TOPIC_OF[type(event)], self._log.inbox
+        topic, inbox = topic_for(event), self._log.inbox
         if inbox and topic in PUBLIC:
             self._last_offset = inbox.put(topic, encode(event), self._clock())
         else:

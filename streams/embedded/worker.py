@@ -14,9 +14,9 @@ from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.strategy import Strategy
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import FollowingPart, Registry
-from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.shutdown import END_S
 from quorum.streams.supervision import Part, Threads, restart_on_failure, supervise, why_failed
@@ -63,7 +63,7 @@ class Worker:
         stopping.set()
 
     def run(self, extra_parts: Mapping[str, Callable[[], Part]], stopping: threading.Event) -> None:
-        """Run the gateway and further parts until `stopping` is set. Call this while `deciding`.
+        """Run the strategy, the gateway and further parts until `stopping` is set. Call this while `deciding`.
 
         Raises an executor's UnprotectedError once all parts have ended.
         """
@@ -72,7 +72,7 @@ class Worker:
         parts: dict[str, Callable[[], Part]] = {
             "registry": lambda: registry,
             "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(Gateway, self._log, clock)),
-            "predictors": lambda: Predictors(self._log, registry, lambda _: True, clock),
+            "strategy": partial(Strategy, self._log, clock),
             **extra_parts,
         }
         dangers: list[str] = []

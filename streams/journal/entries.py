@@ -55,6 +55,11 @@ class Entries:
         """Append a clock entry. Its time is its id, so no time may repeat."""
         self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, entries)
 
+    def end_moment(self, book: str, entries: list[Event]) -> None:
+        """Append a clock entry at the last entry's time, so that the desk decides although older inputs may follow."""
+        tick = self.clock(book, 0)
+        entries.append(self.entry(msgspec.structs.replace(tick, id=f"{tick.id}/{self.seqs[book] + 1}"), book))
+
     def append(self, event: Event, book: str, now: int, entries: list[Event]) -> None:
         """Append an event's entry. Precede it with a `BacklogFound` if the book is behind, or if it is an old price."""
         if type(event) is BookMoved:

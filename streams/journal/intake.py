@@ -8,27 +8,38 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
+from itertools import filterfalse
 
 import msgspec
 
 from quorum.agents.common.changes import sharing_refusal
-from quorum.agents.desk import Desk
+from quorum.agents.settings import started
 from quorum.connectors.files.trust import may_run_live
 from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
-from quorum.schemas.book.model import model_of
 from quorum.schemas.book.parse import check_book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
-from quorum.schemas.errors import BookError, RefusedError
+from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved, Command
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
+from quorum.schemas.events.targets import HOST_PREFIX
 from quorum.schemas.refusals import DUPLICATE, reason_class
-from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, PAPER_FILLS, TOPIC_OF, TOPICS_OF
-from quorum.strategies.runtime import UntrustedError, live
+from quorum.schemas.topics import (
+    CONTROL,
+    EXTERNAL_TARGETS,
+    FILL_TOPICS,
+    FILLS,
+    PAPER_FILLS,
+    TARGET_TOPICS,
+    TARGETS,
+    TOPIC_OF,
+    TOPICS_OF,
+)
+from quorum.strategies.runtime import require_trusted
 from quorum.streams.raw_records import Record, refusal
 
 REMEMBERED_IDS = 100_000
@@ -37,6 +48,8 @@ STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
 OVERTAKEN_NS = 60 * NS_PER_S
 """Maximum time in ns by which a trade or a quote may precede the newest one. It would pass for the present price."""
+TARGETS_PER_S, TARGETS_AT_ONCE = 50, 1_000
+"""Limits on one book's targets. A flood would delay the other books of its partition."""
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding", "actions"})
@@ -93,9 +106,11 @@ def is_in_the_future(topic: str, observed_at: int, now: int) -> bool:
 def identity_of(topic: str, book: str, event_id: str) -> str:
     """Return the key for detecting duplicates, so that nobody can block an event by using its id first.
 
-    Ids are separate for each topic. Those of fills are separate for each book, because a journal does not tell which of
-    the two topics a fill came from.
+    Ids are separate for each topic. Those of fills and targets are separate for each book instead, because a journal
+    does not tell which of their two topics they came from.
     """
+    if topic in TARGET_TOPICS:
+        return f"{TARGETS}/{book}/{event_id}"
     return f"{FILLS}/{book}/{event_id}" if topic in FILL_TOPICS else f"{topic}/{event_id}"
 
 
@@ -116,6 +131,8 @@ class Intake:
         """Identities that were read from the journal, and the number of events that have followed them."""
         self.running: Sequence[Book] = ()
         """All running books, also those of other partitions. No further book may use their accounts."""
+        self._reserved_until: dict[tuple[str, str], int] = {}
+        """By topic and book: the time by which the targets so far are within the rate."""
         self.set_books(books)
 
     def set_books(self, books: Sequence[Book], begun: Iterable[str] = (), retired: Collection[str] = ()) -> None:
@@ -127,6 +144,7 @@ class Intake:
         self._by_text: dict[str, list[str]] = {}
         self._names, self._retired = {*begun, *(book.name for book in books)}, retired
         self._on_paper = {book.name for book in books if not book.accounts}
+        self._external = {book.name for book in books if book.strategy.rule == "external"}
         self._positive = {x.id for book in books for x in book.instruments if x.kind != "future" or book.accounts}
         self._all = [book.name for book in books]
         self._all_texts = [book.name for book in books if not book.text.keys]
@@ -184,6 +202,8 @@ class Intake:
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
             if books and type(event) in self._ticked_at:
                 self._keep_in_order(event, record.timestamp_ms * NS_PER_MS)
+            elif record.topic in TARGET_TOPICS:
+                self._admit_targets(event, record.topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
         self._note(name, hash(record.value))
@@ -229,6 +249,17 @@ class Intake:
         elif (late_ns := min(newest, written_at) - tick.occurred_at) > OVERTAKEN_NS:
             raise _refused(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
 
+    def _admit_targets(self, event: Event, topic: str, book: str, written_at: int) -> None:
+        """Raise RefusedError if a strategy's answer is not its sender's to give, or is part of a flood."""
+        if topic == EXTERNAL_TARGETS and book not in self._external:
+            raise _refused(event, "book", f"{book} takes no other program's targets; set `strategy.rule: external`")
+        if topic == EXTERNAL_TARGETS and event.id.startswith(HOST_PREFIX):
+            raise _refused(event, "id", f"must not begin with {HOST_PREFIX}")
+        each_ns, reserved = NS_PER_S // TARGETS_PER_S, max(self._reserved_until.get((topic, book), 0), written_at)
+        if self._is_live and reserved - written_at >= TARGETS_AT_ONCE * each_ns:
+            raise _refused(event, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
+        self._reserved_until[topic, book] = reserved + each_ns
+
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
         is_same = self._accepted.get(name, 0) in (0, hash(record.value))
@@ -266,11 +297,10 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
     try:
         book = book_of(event.settings)
         check_book(book)
-        if book.code:
-            Desk(book, live())
-        if (model := model_of(book)) and not may_run_live(model):
-            raise UntrustedError(model)
-    except (BookError, msgspec.DecodeError) as error:
+        started(book)
+        for code in filterfalse(may_run_live, book.hosted_code):
+            require_trusted(code)
+    except (QuorumError, msgspec.DecodeError) as error:
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
     if book.name != name:
         raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)

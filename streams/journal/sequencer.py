@@ -1,6 +1,6 @@
 """The sequencer: merges the input topics into the journal of one partition, for the books of that partition.
 
-A book's time comes from its journal, so clock entries are written only when the inputs contain nothing older.
+A book's time comes from its journal, so clock entries advance it only when the inputs contain nothing older.
 
 Each sequencer refuses invalid commands and market data for its own books, so none has to decode all prices. The other
 inputs are refused by only one: the sequencer of the first book that ever ran, which no later change affects. But its
@@ -22,6 +22,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
+from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
@@ -251,7 +252,8 @@ class Sequencer(Part):
     def _turn(self, inputs: Subscription) -> None:
         """Process the available records, add clock entries if they are due, and write everything in one transaction.
 
-        Clock entries wait until no older records are left on the inputs.
+        Clock entries that move the time wait until no older records are left on the inputs. But only a clock entry
+        makes a desk place orders, so one follows at once after targets, fills and commands.
         """
         wait_s, gather_s = WAIT_S, 0.0
         if not inputs.is_behind:
@@ -271,6 +273,10 @@ class Sequencer(Part):
                 self._journal.append_clock(book, now, entries)
             self._next_tick = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.lags())
+        else:
+            undecided = {entry.book for entry in entries if type(entry) not in MARKET_EVENTS}
+            for book in sorted(undecided & self._start_times.keys()):
+                self._journal.end_moment(book, entries)
         self._meter.processed(record.topic for record in records)
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
         if entries or self._letters or began_s > self._written_s + SAVE_S:

@@ -20,7 +20,7 @@ from confluent_kafka.admin import (
 )
 
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPICS, Topic
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, STRATEGY_STATES, TOPICS, Topic
 from quorum.streams.kafka.cluster import CHANGE_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import TOPIC, Right, denied
@@ -127,7 +127,7 @@ def _config(kafka: Kafka, topic: Topic, replicas: int) -> dict[str, str]:
             "min.compaction.lag.ms": str(MIN_COMPACTION_LAG_MS),
             "segment.bytes": str(COMPACTED_SEGMENT_BYTES),
         }
-    if topic.name in {JOURNAL, SNAPSHOTS, ACCOUNTS}:
+    if topic.name in {JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS}:
         config["max.message.bytes"] = str(MAX_MESSAGE_BYTES)
     return config
 

@@ -27,6 +27,8 @@ ARCHIVER_GROUP = "archiver"
 GROUPS: dict[Role, tuple[str, ...]] = {
     "sequencer": ("sequencer", "sequencer-inputs", "sequencer-commands"),
     "desk": ("desk",),
+    "strategy": ("strategy",),
+    "external": ("external-",),
     "gateway": ("gateway",),
     "executor": ("executor", "executor-inputs"),
     "archiver": (ARCHIVER_GROUP,),

@@ -14,7 +14,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import TOPIC_OF, topic_for
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.cluster import NO_TOPIC, no_topic
 from quorum.streams.kafka.permissions import Right, denied
@@ -67,7 +67,7 @@ class Publisher:
         interpreter lock for each watched event's report, and a busy worker has to wait to get it back.
         """
         self._check()
-        topic = TOPIC_OF[type(event)]
+        topic = topic_for(event)
         self._topic = self._kafka.name(topic)
         partition = partition_of(event.book) if event.book and topic in BY_BOOK else ANY_PARTITION
         options = {"timestamp": self._clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}

@@ -17,13 +17,13 @@ from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, STRATEGY_STATES
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
 
 TIMEOUT_S = 60.0
 POLL_S = 0.001
-INTERNAL = frozenset({JOURNAL, SNAPSHOTS, ACCOUNTS})
+INTERNAL = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
 """Topics that only workers read. They are compressed, as by their usual writers, and their gaps share transactions."""
 SHARED_GAPS = 200
 """Maximum number of gaps in an internal topic that one aborted transaction fills, well within its timeout of 60 s.

@@ -264,10 +264,12 @@ def show_book(host: ShownBook) -> None:
     book = desk.book
     for gauge in (BREAKER, POSITION):
         remove_series(gauge, {book.name})
-    for trip in desk.risk.state.set_by("breaker"):
-        BREAKER.labels(book.name, trip.instrument or book.name, trip.reason).set(trip.effect != "none")
-    for index, instrument in enumerate(book.instruments):
-        POSITION.labels(book.name, instrument.id).set(float(desk.portfolio.state.quantity(index)))
+    for key, constraints in [(book.name, desk.breakers.constraints), *((x.name, x.constraints) for x in desk.listed)]:
+        for rule, constraint in constraints.items():
+            if constraint.source == "breaker":
+                BREAKER.labels(book.name, key, rule).set(constraint.action != "alert")
+    for holding in desk.listed:
+        POSITION.labels(book.name, holding.name).set(float(holding.position.quantity))
 
 
 def verdict(event: VerdictGiven | VerdictFailed) -> None:

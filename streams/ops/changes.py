@@ -34,8 +34,6 @@ def present_state(event_log: EventLog, name: str, named: Sequence[Code] = ()) ->
     host = BookHost(name, named=named)
     for entries in event_log.journal(name, host):
         host.feed(entries)
-    if host.untrusted and host.failure:
-        raise BookError(host.failure.error)
     return host
 
 

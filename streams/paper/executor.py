@@ -46,6 +46,7 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
+from quorum.streams.paper.rebuild import orders_in
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_S = 30.0
@@ -196,7 +197,7 @@ class PaperExecutor(Part):
         has_ended = {answer.order: ends_order(answer) for answer in answers}
         for name, host in hosts.items():
             requests = {order.id: order for order in sent if order.book == name} | self._requests(host, starts[name])
-            working = host.running.desk.view.orders.working if host.running.desk else {}
+            working = orders_in(host.running.desk) if host.running.desk else {}
             if working.keys() - requests.keys():  # `orders` ends before the desk's state
                 early = BookHost(name, self._preset_books.get(name))
                 start = restore(kafka, partition, {name: early}, 0, since_upgrade=True)[name]

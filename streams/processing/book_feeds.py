@@ -20,7 +20,7 @@ from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError, LogError, SecretError, UnreachableError
-from quorum.schemas.events.control import BookChangeRequested, BookMoved
+from quorum.schemas.events.control import BookChangeRequested, BookMoved, clock_id
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -137,8 +137,13 @@ class BookFeeds(Part):
 
     def _is_read(self, book: Book) -> bool:
         """Return whether the sequencer reads a book's market data, which its first clock entry shows."""
-        newest = next(filter(None, self._log.newest(JOURNAL, book.name)), None)
-        return newest is not None and not isinstance(newest[-1], BookChangeRequested | BookMoved)
+        newest = (entry for block in self._log.newest(JOURNAL, book.name) for entry in reversed(block))
+        for entry in newest:
+            if isinstance(entry, BookChangeRequested | BookMoved):
+                break
+            if entry.id == clock_id(book.name, entry.observed_at):  # one that only ends a moment comes too early
+                return True
+        return False
 
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
         """Send the book its history if it lacks bars, and note in `ends` where that ends. Raises UnreachableError."""

@@ -18,6 +18,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS, TOPIC_OF
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.strategy import Strategy
 from quorum.streams.ops.changes import change_request
 from tests.agents.builders import BTC, at, make_book
 from tests.cli.commands import quorum
@@ -35,13 +36,25 @@ BOOK = make_book(
 class Rig:
     def __init__(self, event_log: EmbeddedLog, now: int) -> None:
         self.log, self.now, self._numbers = event_log, now, count()
-        self.restart()
+        self._start()
 
     def restart(self) -> None:
         """Lose all that is in memory, as in a crash."""
+        self.strategy.close()
+        self._start()
+
+    def _start(self) -> None:
         self.log.inbox = None
         self.host = Host(self.log, lambda: self.now)
         self.host.recover()
+        self.strategy = Strategy(self.log, lambda: self.now)
+
+    def turn(self) -> None:
+        """Journal what waits, and then the answer of a library rule. A user's code answers in its own time."""
+        self.host.turn()
+        self.strategy.turn()
+        if self.host.inbox.oldest(1):
+            self.host.turn()
 
     def stamp(self) -> dict[str, Any]:
         return {"id": f"input-{next(self._numbers)}", "occurred_at": self.now, "observed_at": self.now}
@@ -74,7 +87,7 @@ class Rig:
     def settle(self) -> None:
         """Take turns until the paper account has answered, and the book has its answers."""
         for _ in range(3):
-            self.host.turn()
+            self.turn()
             self.now += NS_PER_S // 100
         self.now -= self.now % NS_PER_S - NS_PER_S // 20
 
@@ -107,4 +120,7 @@ def running(book: Book = BOOK, now: int = at(0), *, name: str = "") -> Iterator[
     with closing(event_log.store), event_log.store.owned():
         rig = Rig(event_log, now)
         rig.apply(book)
-        yield rig
+        try:
+            yield rig
+        finally:
+            rig.strategy.close()

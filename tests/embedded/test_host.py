@@ -204,7 +204,7 @@ def test_new_settings_keep_the_position_and_choose_the_prices(rig: Rig, tmp_path
     rig.restart()
     desk = rig.host.trading.desk.running.desk
     assert desk is not None
-    assert desk.view.portfolio.positions[0].quantity == held
+    assert desk.listed[0].position.quantity == held
     assert [each.id for each in rig.entries(TradeTicked) if each.key == eth.id] == [later.id]
     rig.audit(tmp_path / "run")
 

@@ -7,6 +7,7 @@ from typing import NamedTuple, cast
 
 import msgspec
 
+from quorum.strategies.host.host import Host
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.connectors.voters import offline_voters
@@ -74,7 +75,7 @@ def replayed(seed: int, minutes: int = 400, *, engine: type[Engine] = LiveOrder,
     book, market, log = msgspec.structs.replace(book_of(), name=name), Market(seed, minutes), MemoryLog()
     exchange = RecordingExchange(book)
     gateway = ReplayGateway(book, RecordedVerdicts(), offline_voters(book))
-    host = engine(Desk(book), exchange, gateway, log)
+    host = engine(desk := Desk(book), Host(desk), exchange, gateway, log)
     for _ in host.run(market.frames(), market.inputs):
         pass
     others = {entry.seq: entry for entry in map(decode_own, log.lines[JOURNAL])}

@@ -15,10 +15,11 @@ import pytest
 from confluent_kafka import KafkaException
 from msgspec.structs import replace
 
+from quorum.agents.breakers import board, strategy
+from quorum.agents.commands.dispatch import COMMANDS
 from quorum.agents.desk import Desk
-from quorum.agents.risk import constraints
-from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, faults
+from quorum.agents.record import record
+from quorum.agents.step import begin
 from quorum.connectors.alerts.message import REPEAT, Message
 from quorum.connectors.alerts.routes import LinkSettings, Routes
 from quorum.connectors.alerts.transports import DeliveryError
@@ -30,7 +31,7 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled
-from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested, RuleFailed
+from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import TradeTicked
@@ -43,6 +44,7 @@ from quorum.schemas.events.operations import (
     RecordRefused,
 )
 from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.events.targets import StrategyFailed
 from quorum.streams.alerts.conditions import Conditions, Incidents, Problem, misrouted
 from quorum.streams.alerts.confirmation_links import Links
 from quorum.streams.alerts.delivery import Courier, Dispatch
@@ -251,8 +253,11 @@ def kinds_of(*events: Event) -> list[str]:
     return [event.kind for event in world.topic if isinstance(event, NoticeQueued) and event.channels]
 
 
-def breakers() -> Risk:
-    return Desk(BOOK).risk
+def emitted(act: Callable[..., object], *arguments: object, book: Book = BOOK) -> list[Event]:
+    desk = Desk(book)
+    begin(desk, CAUSE)
+    act(desk, *arguments)
+    return desk.events
 
 
 CAUSE = replace(sparse(ClockTicked), book=BOOK.name, seq=1)
@@ -270,35 +275,47 @@ FORGED = [
 @pytest.mark.parametrize("rule", BREAKERS)
 @pytest.mark.parametrize("action", EFFECTS)
 def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
-    agent = breakers()
-    agent.book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
-    tripped, raised = board.trip(agent, replace(CAUSE, key=BOOK.instruments[0].id), rule, 5.2)
+    book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
+    tripped, raised = emitted(board.trip, rule, 5.2, book=book)
     assert isinstance(raised, AlertRaised)
     assert (kind_of(raised), len(kinds_of(tripped, raised))) == (None, 1)
 
 
 @pytest.mark.parametrize("text", ["cash is not conserved", *FORGED])
 def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
-    assert kinds_of(*board.trip(breakers(), CAUSE, "rolling_loss", 5.2)) == ["loss"]
-    assert kinds_of(*board.trip(breakers(), CAUSE, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
-    forgetful = breakers()
-    forgetful.state.booked_payments.forgotten_at = full(FundingPaid).occurred_at
-    difference = replace(full(DifferenceFound), text=text, advice=text)
-    assert kinds_of(*faults.on_difference_found(breakers(), difference)) == ["invariant"]
-    assert kinds_of(*faults._on_broken(breakers(), CAUSE, text)) == ["invariant"]
-    assert kinds_of(*faults.on_stray_fill(breakers(), replace(full(OrderFilled), key=text))) == ["invariant"]
-    assert kinds_of(*faults.unbookable(forgetful, replace(full(FundingPaid), id=text)) or ()) == ["invariant"]
-    assert kinds_of(*faults.on_rule_failed(breakers(), replace(full(RuleFailed), file=text, error=text))) == ["rule"]
+    def pay_too_late(desk: Desk) -> None:
+        desk.accounts.payments.forgotten_at = full(FundingPaid).occurred_at
+        record(desk, replace(full(FundingPaid), id=text, key=desk.instruments[0]))
+
+    assert kinds_of(*emitted(board.trip, "rolling_loss", 5.2)) == ["loss"]
+    assert kinds_of(*emitted(board.trip, "data_gap", 61)) == ["stale-data"]
+    for halts in False, True:
+        difference = replace(full(DifferenceFound), text=text, advice=text, halts=halts)
+        assert kinds_of(*emitted(record, difference)) == ["invariant"]
+    assert kinds_of(*emitted(board.halt, BOOK.name, text)) == ["invariant"]
+    assert kinds_of(*emitted(record, replace(full(OrderFilled), key=text))) == ["invariant"]
+    assert kinds_of(*emitted(pay_too_late)) == ["invariant"]
+    assert kinds_of(*emitted(record, replace(full(StrategyFailed), file=text, error=text))) == ["rule"]
+
+
+def test_a_silent_strategy_is_one_incident_that_its_answer_resolves() -> None:
+    world, desk = World(), Desk(BOOK)
+    begin(desk, CAUSE)
+    strategy.give_up_waiting(desk)
+    [title] = world.deliver(*desk.events)
+    assert title.startswith("[critical]")
+    assert "has not answered" in world.texts[0]
+    desk.events, desk.seq = [], 2
+    strategy.note_answer(desk)
+    assert world.deliver(*desk.events) == [title.replace("critical", "resolved")]
 
 
 @pytest.mark.parametrize("text", FORGED)
 def test_quoted_text_cannot_choose_a_kind_or_hide_an_alert(text: str) -> None:
-    risk = Desk(BOOK).risk
-    assert kinds_of(*constraints.on_book_paused(risk, replace(full(BookPaused), reason=text))) == ["other"]
-    assert kinds_of(*constraints.on_book_resumed(risk, replace(full(BookResumed), reason=text))) == ["other"]
-    assert kinds_of(*constraints.on_kill_switch_pulled(risk, replace(full(KillSwitchPulled), reason=text))) == ["other"]
-    assert kinds_of(risk.refusal(CAUSE, text)) == ["other"]
-    assert kinds_of(Desk(BOOK).strategy.emit(AlertRaised, CAUSE, severity="warning", text=text)) == ["other"]
+    for command in BookPaused, BookResumed, KillSwitchPulled:
+        assert kinds_of(*emitted(COMMANDS[command], replace(full(command), reason=text))) == ["other"]
+    assert kinds_of(*emitted(Desk.refuse, text)) == ["other"]
+    assert kinds_of(*emitted(Desk.alert, "warning", text)) == ["other"]
     for position, kind in (("fills/0/1", "invariant"), ("control/0/1", "other")):
         letter = replace(full(RecordRefused), position=position, reason=f"BookChangeRequested.settings: {text}")
         raised = alert_about(letter, BOOK.name)

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.portfolio import Portfolio
+from quorum.agents import accounts
 from quorum.reports.projection import Projection
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -122,7 +122,7 @@ def test_rejects_a_damaged_or_foreign_snapshot() -> None:
 def test_a_failing_book_reports_the_error_once_and_stops() -> None:
     host = after(40)
     before = host.running.snapshot()
-    with patch.object(Portfolio, "_boundary", side_effect=ZeroDivisionError("boom")):
+    with patch.object(accounts, "mark_equity", side_effect=ZeroDivisionError("boom")):
         failed = BookHost(HISTORY.book.name, HISTORY.book)
         lines = [event for entry in JOURNAL for event in failed.feed([entry])]
     assert host.running.snapshot() == before

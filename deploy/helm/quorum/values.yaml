@@ -32,6 +32,7 @@ running: true
 roles:
   sequencer: {replicas: 1}
   desk: {replicas: 1}
+  strategy: {replicas: 1} # several need the same QUORUM_STATE_KEY in their envSecret
   gateway: {replicas: 1}
   executor: {replicas: 1} # trades on paper
   archiver: {replicas: 1}

@@ -28,7 +28,7 @@ _ONLY_FOR = {
     "start": ("sequencer", "bars", "sentiment"),
     "feeds": ("feed",),
     "processes": ("desk",),
-    "overrides": ("sequencer", "desk", "gateway", "executor", "feed"),
+    "overrides": ("sequencer", "desk", "strategy", "gateway", "executor", "feed"),
 }
 """Parameter to the roles that use it."""
 WithComprehend = Annotated[
@@ -42,7 +42,9 @@ PerDayUsd = Annotated[
 def worker(
     ctx: typer.Context,
     role: Annotated[
-        Literal["sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed"],
+        Literal[
+            "sequencer", "desk", "strategy", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed"
+        ],
         typer.Argument(help="Role to run."),
     ],
     subject: Annotated[

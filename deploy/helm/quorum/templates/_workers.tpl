@@ -7,9 +7,10 @@
 {{- $all := dict "operator" (dict "user" "operator" "replicas" 1 "trusts" true) }}
 {{- range $role, $values := .Values.roles }}
   {{- $worker := dict "args" (list $role) }}
-  {{- if has $role (list "desk" "gateway" "executor") }}
+  {{- if has $role (list "sequencer" "strategy" "gateway") }}
     {{- $worker = dict "args" (list $role) "reads" $code "trusts" true }}
-    {{- if eq $role "desk" }}{{ $_ := set $worker "args" (list $role "--processes" "1") }}{{ end }}
+  {{- else if eq $role "desk" }}
+    {{- $worker = dict "args" (list $role "--processes" "1") }}
   {{- else if eq $role "archiver" }}
     {{- $worker = dict "args" (list $role "--lake" $.Values.lake) }}
   {{- else if eq $role "alerts" }}

@@ -1,0 +1,286 @@
+"""Follows a book's journal with a replica of its desk, and runs the book's strategy and risk file beside that.
+
+It uses neither a clock nor a log. The journal alone determines when the code is called and what it sees, so repeating
+the journal after a crash leads to the same answers, with the same ids. An answer is owed until the journal has it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from logging import getLogger
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.agents.running import RunningBook
+from quorum.agents.settings import strategy_of
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.control import BookResumed, HistoryGiven
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import (
+    HOST_PREFIX,
+    EntryChecked,
+    HaltRequested,
+    StrategyFailed,
+    StrategyWarned,
+    TargetsStated,
+)
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.strategies.host.errors import for_topic
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.loading import Load
+from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.statements import Statements
+from quorum.strategies.runtime import live
+
+REPEAT_NS = 10 * NS_PER_S
+"""Journal time after which an answer that has not arrived there is published again."""
+Answer = TargetsStated | StrategyFailed | EntryChecked | HaltRequested | StrategyWarned
+log = getLogger("quorum.strategy")
+
+
+class _State(msgspec.Struct):
+    statements: Statements = msgspec.field(default_factory=Statements)
+    owed: list[Answer] = []
+    has_failed: bool = False
+    """A failed strategy still gets every bar, so that its indicators stay current. Its targets wait for a resume."""
+    has_risk_file_failed: bool = False
+
+
+class Follower:
+    """The host of one live book's code."""
+
+    def __init__(
+        self,
+        name: str,
+        book: Book | None = None,
+        load: Load | None = None,
+        objection: Callable[[Book], str] = lambda _: "",
+    ) -> None:
+        """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings.
+
+        By default, only the files of `book` and trusted ones are loaded. `objection` is called before the code of any
+        settings runs, and returns why it must not.
+        """
+        self.running, self.seq = RunningBook(name, book), 0
+        self.host: Host | None = None
+        """None while the book has no settings, or its code cannot be loaded."""
+        self._load, self._objection = load or live(book.code if book else ()), objection
+        self._state = _State()
+        self._closed: Closed = []
+        self._published_at: dict[str, int] = {}
+        self._is_stopped = False
+        if self.running.desk:
+            self._start(self.running.desk)
+
+    @property
+    def due(self) -> int:
+        """When the strategy needs another entry to answer bars that it holds back, in ns."""
+        desk = self.running.desk
+        return desk.now if desk and self._closed else self.host.due if self.host else NEVER
+
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the book's code runs."""
+        return self.host is not None
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the book is retired, or has stopped as its desk has."""
+        return self._is_stopped or self.running.is_retired
+
+    def feed(self, entries: Iterable[Event]) -> None:
+        """Follow the entries that come next, and skip all others."""
+        for entry in entries:
+            if entry.seq == self.seq + 1 and not self.has_ended:
+                try:
+                    self._follow(entry)
+                except StoppedError:  # the desk reports it
+                    self._is_stopped = True
+                self.seq = entry.seq
+
+    def answers(self, now: int) -> list[Event]:
+        """Return what to publish at the time `now`. Call it at the journal's end, so that old moments are skipped."""
+        desk, state = self.running.desk, self._state
+        if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
+            return []
+        expired = desk.now - ANSWER_WITHIN_NS
+        state.owed = [each for each in state.owed if type(each) is not EntryChecked or each.occurred_at >= expired]
+        self._published_at = {id: at for id, at in self._published_at.items() if desk.now < at + REPEAT_NS}
+        found: list[Event] = []
+        for answer in (each for each in state.owed if each.id not in self._published_at):
+            self._published_at[answer.id] = desk.now
+            more = {"bars_needed": self._bars_needed()} if desk.began_at and type(answer) is TargetsStated else {}
+            found.append(replace(answer, book=desk.book.name, observed_at=max(now, answer.occurred_at), **more))
+        return found
+
+    # One entry
+
+    def _follow(self, entry: Event) -> None:
+        before, is_market_data = self.running.desk, type(entry) in MARKET_EVENTS
+        if before and self._closed and not (is_market_data and entry.observed_at <= before.now):
+            self._ask(before)
+        events = self.running.process(entry)
+        if (desk := self.running.desk) is None:
+            return
+        if desk is not before:
+            self._follow_settings(desk, before)
+        elif not is_market_data:
+            self._follow_input(desk, entry, events)
+        elif desk.closed:
+            holding = desk.holdings[entry.key]
+            self._closed += [(holding, bar) for bar in desk.closed]
+            # The host waits for the other bars of a live feed. Those without any delay share one time instead.
+            if holding.market.bar_delay or holding.market.forming or len(self._closed) >= len(desk.listed):
+                self._ask(desk)
+        if self.host and self.host.due <= desk.now and not self._closed:
+            self._ask(desk)
+
+    def _follow_settings(self, desk: Desk, before: Desk | None) -> None:
+        if before and strategy_of(before.book) != strategy_of(desk.book):
+            self._state.statements, self._state.has_failed = Statements(), False
+            self._forget(TargetsStated, StrategyFailed)
+        self._start(desk)
+        self._owe_answer(desk)
+
+    def _follow_input(self, desk: Desk, entry: Event, events: Sequence[Event]) -> None:
+        state, is_accepted = self._state, not any(type(each) is AlertRaised and each.refuses for each in events)
+        if isinstance(entry, Answer):
+            self._confirm(desk, entry, is_accepted=is_accepted)
+        elif type(entry) is BookResumed and is_accepted:
+            had_failed, state.has_failed, state.has_risk_file_failed = state.has_failed, False, False
+            self._forget(StrategyFailed, HaltRequested)
+            if self.host is None:
+                self._start(desk)
+            if had_failed:
+                self._owe_answer(desk)
+        if self.host:
+            self._pass_on(desk, self.host, entry, events)
+        if type(entry) is HistoryGiven:
+            self._owe_answer(desk)  # it reports how many bars are still needed
+
+    def _confirm(self, desk: Desk, entry: Answer, *, is_accepted: bool) -> None:
+        """Take note of an answer in the journal. It may be that of an earlier process."""
+        state = self._state
+        state.owed = [each for each in state.owed if (each.id, type(each)) != (entry.id, type(entry))]
+        if type(entry) is not TargetsStated or not (is_accepted and desk.book.strategy.is_hosted):
+            return
+        if entry.saw == desk.answers.saw and (differing := state.statements.confirm(entry)):
+            self._fail(
+                desk,
+                f"it now arrives at another target for {differing[0]} than journal entry {entry.seq:,} has;"
+                " `quorum strategy check` finds what it does not repeat after a restart",
+            )
+
+    # The book's code
+
+    def _start(self, desk: Desk) -> None:
+        """Load the code of a desk's settings. It continues from the code before, as far as that still applies."""
+        before, self.host = self.host, None
+        try:
+            if not (problem := self._objection(desk.book)):
+                self.host = before.continued(desk) if before else Host(desk, self._load)
+                return
+        except Exception as error:  # noqa: BLE001 - whatever the file raises
+            problem = self._logged(error)
+        (self._fail if desk.book.strategy.is_hosted else self._fail_risk_file)(desk, problem)
+
+    def _ask(self, desk: Desk) -> None:
+        closed, self._closed = self._closed, []
+        try:
+            if self.host:
+                self.host.answer(closed, desk.now, self._state.statements.add)
+        except Exception as error:  # noqa: BLE001 - whatever the strategy raises
+            self._fail(desk, error)
+        self._owe_answer(desk)
+
+    def _pass_on(self, desk: Desk, host: Host, entry: Event, events: Sequence[Event]) -> None:
+        """Show an entry to the strategy, and to the risk file, which runs as its answers are read."""
+        fail = self._fail
+        try:
+            answers: Iterable[Any] = host.follow(entry, events)
+            fail = self._fail_risk_file
+            for answer in answers:
+                self._state.owed.append(replace(answer, id=HOST_PREFIX + answer.id) if desk.began_at else answer)
+        except Exception as error:  # noqa: BLE001 - whatever they raise
+            fail(desk, error)
+
+    def _bars_needed(self) -> int:
+        try:
+            return max(self.host.bars_needed().values(), default=0) if self.host else 0
+        except Exception:  # noqa: BLE001 - an estimate must not fail a book
+            return 0
+
+    # What is owed
+
+    def _owe_answer(self, desk: Desk) -> None:
+        state = self._state
+        if not state.has_failed and (desk.awaits_answers or state.statements.unsent):
+            self._forget(TargetsStated)
+            state.owed.append(state.statements.answer(desk))
+
+    def _fail(self, desk: Desk, error: Exception | str) -> None:
+        if not self._state.has_failed:
+            self._state.has_failed, code = True, desk.book.strategy.code
+            file = code.file if code else str(desk.book.strategy.rule)
+            self._forget(TargetsStated)
+            self._owe(desk, StrategyFailed, file=file, error=self._logged(error).removeprefix(f"{file}: "))
+
+    def _fail_risk_file(self, desk: Desk, error: Exception | str) -> None:
+        if not self._state.has_risk_file_failed and (code := desk.book.risk.code):
+            self._state.has_risk_file_failed = True
+            reason = f"{code.file}: {self._logged(error).removeprefix(f'{code.file}: ')}"
+            self._owe(desk, HaltRequested, reason=reason[:MAX_NOTE_CHARS], is_failure=True)
+
+    def _logged(self, error: Exception | str) -> str:
+        """Log an exception in full, and return what a topic may show of it."""
+        if isinstance(error, Exception):
+            log.error("a book's code has failed", exc_info=error, extra={"book": self.running.name})
+            error = for_topic(error)
+        return error[:MAX_NOTE_CHARS]
+
+    def _owe(self, desk: Desk, kind: type[Answer], **fields: Any) -> None:
+        book, now = desk.book.name, desk.now
+        id = f"{HOST_PREFIX}{book}/{kind.__name__}/{desk.seq}"
+        self._state.owed.append(kind(id=id, key=book, book=book, occurred_at=now, observed_at=now, **fields))
+
+    def _forget(self, *kinds: type[Answer]) -> None:
+        self._state.owed = [each for each in self._state.owed if type(each) not in kinds]
+
+    # Snapshots
+
+    def snapshot(self) -> bytes:
+        """Encode the state after entry `seq`. It is empty if there is none to continue from."""
+        if self.host is None or self._closed or self.has_ended:
+            return b""
+        try:
+            return msgspec.msgpack.encode((self.seq, self.running.snapshot(), self.host.snapshot(), self._state))
+        except Exception:
+            log.exception("state not saved, so a restart takes longer", extra={"book": self.running.name})
+            return b""
+
+    def restore(self, data: bytes) -> bool:
+        """Let a new follower continue from a snapshot. Return False, with nothing changed, if that is unreadable."""
+        before = self.seq, self.running, self.host, self._state
+        self.running, self.host = RunningBook(self.running.name), None
+        try:
+            self.seq, book, host, self._state = msgspec.msgpack.decode(data, type=tuple[int, bytes, bytes, _State])
+            self.running.restore(book)
+            self._restore_host(host)
+        except Exception:  # noqa: BLE001 - unpickling can raise anything
+            self.seq, self.running, self.host, self._state = before
+            return False
+        return True
+
+    def _restore_host(self, data: bytes) -> None:
+        if self.running.desk:
+            self._start(self.running.desk)
+        if self.host:
+            self.host.restore(data)

@@ -1,0 +1,92 @@
+"""What a live strategy has stated, until its journal confirms it.
+
+Each answer contains every target that the journal has not shown yet. So the newest answer replaces all earlier ones,
+and it depends only on the journal, not on which answers were published, lost or repeated.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from quorum.agents.desk import Desk
+from quorum.schemas.events.targets import Target, TargetsStated, Unit
+
+MAX_UNCONFIRMED = 10_000
+"""Number of answers that are kept to be compared with the journal."""
+
+
+class Statements(Struct):
+    """The targets of one strategy."""
+
+    newest: dict[str, tuple[int, Target]] = {}
+    """By instrument: the journal entry after which its target was stated, and that target."""
+    unsent: dict[str, int] = {}
+    """The instruments whose target the journal lacks, each with the entry from which answers contain it."""
+    unconfirmed: dict[int, tuple[Target, ...]] = {}
+    """The targets of each answer, by the entry that it saw."""
+    unit: Unit = "fraction"
+    tolerance_pct: float | None = None
+
+    def add(self, stated: TargetsStated) -> None:
+        """Take the targets that have changed."""
+        self.unit, self.tolerance_pct = stated.unit, stated.tolerance_pct
+        for target in stated.targets:
+            name = target.instrument
+            merged = _with_levels_of(self.newest[name][1], target) if name in self.unsent else target
+            self.newest[name], self.unsent[name] = (stated.saw, merged), stated.saw
+
+    def answer(self, desk: Desk) -> TargetsStated:
+        """Return the answer to the desk's last entry."""
+        book, names = desk.book.name, sorted(self.unsent.keys() & desk.holdings.keys())
+        targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *self.newest[name]) for name in names)
+        if len(self.unconfirmed) > MAX_UNCONFIRMED:
+            del self.unconfirmed[next(iter(self.unconfirmed))]
+        return TargetsStated(
+            id=f"{book}/targets/{desk.seq}",
+            key=book,
+            book=book,
+            occurred_at=desk.now,
+            observed_at=desk.now,
+            saw=desk.seq,
+            targets=targets,
+            unit=self.unit if targets else "fraction",
+            tolerance_pct=self.tolerance_pct if targets else None,
+        )
+
+    def confirm(self, journaled: TargetsStated) -> list[str]:
+        """Take an answer that the desk has accepted. Return the instruments in which ours differs, and restate those.
+
+        Reasons are not compared: they show indicators, whose last digits may differ between machines.
+        """
+        own = self.unconfirmed.get(journaled.saw)
+        if own is None:
+            own = tuple(self.newest[name][1] for name, seq in self.unsent.items() if seq <= journaled.saw)
+        ours, theirs = ({(x.instrument, x.legs, x.until) for x in each} for each in (own, journaled.targets))
+        differing = sorted({name for name, _, _ in ours ^ theirs})
+        self.unconfirmed = {saw: each for saw, each in self.unconfirmed.items() if saw > journaled.saw}
+        self.unsent = {name: seq for name, seq in self.unsent.items() if seq > journaled.saw}
+        self.unsent |= {name: journaled.seq for name in differing if name in self.newest}
+        return differing
+
+
+def _with_levels_of(earlier: Target, target: Target) -> Target:
+    """Return a target with the stop and take-profit that it leaves as they are, since the desk may not know them."""
+    held = next((leg for leg in earlier.legs if not (leg.limit or leg.trigger)), None)
+    if held is None or held.levels is None:
+        return target
+    legs = (
+        replace(leg, levels=leg.levels.over(held.levels) if leg.levels else held.levels)
+        if leg.size * held.size > 0.0 and not leg.reduces
+        else leg
+        for leg in target.legs
+    )
+    return replace(target, legs=tuple(legs))
+
+
+def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:
+    """Return a target without a side that has ended since `seq`. The desk would take it for a new signal."""
+    ending = desk.holdings[target.instrument].trading.ending
+    if ending.seq > seq and any(leg.size * ending.side > 0.0 for leg in target.legs):
+        return replace(target, legs=tuple(leg for leg in target.legs if leg.size * ending.side < 0.0))
+    return target

@@ -1,0 +1,76 @@
+"""The strategy's host on an embedded log. Its answers are stored only in the journal, since it repeats lost ones."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from typing import cast
+
+from quorum.schemas.base import Event
+from quorum.schemas.codec import encode
+from quorum.schemas.events.operations import StateSaved
+from quorum.schemas.topics import JOURNAL, STRATEGY_STATES, TARGETS
+from quorum.streams.embedded.log import MAX_SKEW_NS, EmbeddedLog
+from quorum.streams.embedded.store import POLL_S, Cursor, Row, Store
+from quorum.streams.strategy.worker import Batch, HostedBook, Strategies
+from quorum.streams.supervision import Part, Turns, until_stopped
+
+
+class Strategy(Part):
+    """Answers for the book of a log whose folder this process owns."""
+
+    def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int]) -> None:
+        self._store = store = event_log.store
+        self._strategies = Strategies(lambda: _Log(event_log, clock), clock)
+        self._journal = Cursor(store, {JOURNAL: store.position_before(JOURNAL, 0, most=1)})
+
+    def turns(self) -> Turns:
+        """Follow the journal. Raises LogError if the file fails."""
+        with closing(self):
+            with until_stopped():
+                while True:
+                    yield 0
+                    self.turn(POLL_S)
+            self._strategies.save()
+
+    def turn(self, wait_s: float = 0.0) -> None:
+        """Take the new entries, or wait up to `wait_s` for some."""
+        if rows := self._journal.poll(wait_s):
+            self._strategies.process([_batch(self._store, rows)])
+
+    def close(self) -> None:
+        """Stop reading, and end the strategy's process."""
+        self._journal.close()
+        self._strategies.close()
+
+
+class _Log:
+    """A `StrategyLog` on the file."""
+
+    def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int]) -> None:
+        self._log, self._store, self._clock = event_log, event_log.store, clock
+
+    def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
+        store, name = self._store, self._log.book
+        if (row := store.last(STRATEGY_STATES)) and books[name].restore(cast("StateSaved", store.event(row))):
+            return {name: store.position_before(JOURNAL, books[name].now - MAX_SKEW_NS)}
+        return {name: 0}
+
+    def read(self, start: int) -> Iterator[Batch]:
+        return (_batch(self._store, rows) for rows in self._store.pages({JOURNAL: start}))
+
+    def publish(self, answers: Sequence[Event]) -> None:
+        if inbox := self._log.inbox:
+            with suppress(BufferError):
+                for answer in answers:
+                    inbox.put(TARGETS, encode(answer), self._clock())
+
+    def save(self, saved: StateSaved, position: int) -> None:
+        self._store.append([(STRATEGY_STATES, saved)], self._clock())
+
+    def close(self) -> None:
+        pass
+
+
+def _batch(store: Store, rows: Sequence[Row]) -> Batch:
+    return Batch(list(map(store.event, rows)), rows[-1].position)

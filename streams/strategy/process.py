@@ -1,0 +1,181 @@
+"""Runs a follower in a child process, so that a user's code can crash, hang or print without end, and stop nobody.
+
+The child gets none of Quorum's keys and no connection to the log. Its replies are data, checked like any other input.
+This is no sandbox: the code can do whatever its user can.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Iterable, Mapping
+from logging import getLogger
+from multiprocessing.connection import Connection, Pipe
+from pathlib import Path
+from signal import SIG_IGN, signal
+from typing import IO, NoReturn
+
+import msgspec
+
+from quorum.connectors.environment import keys_in
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import decode, decode_own, encode
+from quorum.schemas.errors import QuorumError, RefusedError
+from quorum.strategies.host.follower import Answer, Follower
+from quorum.streams.shutdown import SIGNALS
+
+HUNG_S = 300.0
+"""Seconds that one call may take. The desk blocks entries long before."""
+POLL_S = 0.2
+MAX_REPLY_BYTES = 256_000_000
+MAX_ANSWERS = 100
+MAX_LINE_BYTES, MAX_LINES_PER_MINUTE = 2_000, 200
+"""How much of the child's output is logged."""
+log = getLogger("quorum.strategy")
+
+
+class ProcessLostError(QuorumError):
+    """The child has ended, hangs, or sends nonsense."""
+
+    def __init__(self, reason: str, *, has_hung: bool = False) -> None:
+        super().__init__(f"its process {reason}")
+        self.has_hung = has_hung
+
+
+class _Reply(msgspec.Struct):
+    values: list[bytes]
+    seq: int
+    is_loaded: bool
+    has_ended: bool
+
+
+class FollowerProcess:
+    """Has the methods of a `Follower`. Each raises ProcessLostError, after which only `close` may be called."""
+
+    def __init__(self, name: str, banned: Mapping[str, str]) -> None:
+        """Start the child. `banned` has the reasons for which it must not run some `code`."""
+        self._name, self.seq, self.is_loaded, self.has_ended = name, 0, False, False
+        self.code = ""
+        """Digests of the files that it has last begun to run."""
+        self._pipe, theirs = Pipe()
+        with theirs:
+            program = f"from {__name__} import main; main({theirs.fileno()})"
+            self._process = subprocess.Popen(  # noqa: S603 - our own module
+                [sys.executable, "-Puc", program, name, msgspec.json.encode(banned)],
+                env=_environment(),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+        threading.Thread(target=_log_output, args=(name, self._process.stdout), daemon=True).start()
+        log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
+
+    def feed(self, entries: Iterable[Event]) -> None:
+        """See `Follower.feed`."""
+        self._call("feed", *map(encode, entries))
+
+    def answers(self, now: int) -> list[Event]:
+        """See `Follower.answers`."""
+        try:
+            answers = [*map(decode, self._call("answers", b"%d" % now)[:MAX_ANSWERS])]
+        except RefusedError as error:
+            raise ProcessLostError(f"has sent an invalid answer: {error}") from None
+        if not all(isinstance(each, Answer) and each.book == self._name for each in answers):
+            raise ProcessLostError("has sent an event that is not an answer for its book")
+        return answers
+
+    def snapshot(self) -> bytes:
+        """See `Follower.snapshot`."""
+        return b"".join(self._call("snapshot"))
+
+    def restore(self, data: bytes) -> bool:
+        """See `Follower.restore`."""
+        self._call("restore", data)
+        return self.seq > 0
+
+    def kill(self) -> None:
+        """End the child. Any thread may call this."""
+        self._process.kill()
+
+    def close(self) -> None:
+        """End the child, and free what it has used."""
+        self.kill()
+        self._process.wait()
+        self._pipe.close()
+        if self._process.stdin:
+            self._process.stdin.close()
+
+    def _call(self, method: str, *values: bytes) -> list[bytes]:
+        try:
+            self._pipe.send((method, values))
+            for _ in range(round(HUNG_S / POLL_S)):  # counted, because time also passes while both are suspended
+                if not self._pipe.poll(POLL_S):
+                    continue
+                reply: _Reply | str = msgspec.msgpack.decode(self._pipe.recv_bytes(MAX_REPLY_BYTES), type=_Reply | str)
+                if isinstance(reply, _Reply):
+                    self.seq, self.is_loaded, self.has_ended = reply.seq, reply.is_loaded, reply.has_ended
+                    return reply.values
+                self.code = reply
+        except (EOFError, OSError, msgspec.MsgspecError):
+            raise ProcessLostError("has crashed or was killed; see the worker's log") from None
+        raise ProcessLostError(f"has not answered for {HUNG_S:g} s", has_hung=True)
+
+
+def _environment() -> dict[str, str]:
+    """Return the environment without the keys of venues, Kafka and AWS. Only trusted code sees the user's others."""
+    hidden = {name for name in keys_in(os.environ) if name.startswith(("QUORUM_", "AWS_"))} - {"QUORUM_STATE_KEY"}
+    kept = {name: x for name, x in os.environ.items() if name not in hidden and not name.startswith("QUORUM_VENUE_")}
+    return kept | {"PYTHONPATH": os.pathsep.join(str(Path(each).absolute()) for each in sys.path)}
+
+
+def _log_output(book: str, output: IO[bytes]) -> None:
+    """Log what the child prints. Beyond the limit it is dropped, slowly enough to cost the worker nothing."""
+    lines, until_s = 0, 0.0
+    with output:
+        while line := output.readline(MAX_LINE_BYTES):
+            if time.monotonic() >= until_s:
+                lines, until_s = 0, time.monotonic() + 60
+            lines += 1
+            if lines <= MAX_LINES_PER_MINUTE:
+                log.info("%s", line.decode(errors="replace").rstrip(), extra={"book": book})
+            elif lines % MAX_LINES_PER_MINUTE == 1:
+                time.sleep(0.01)
+
+
+def main(descriptor: int) -> NoReturn:
+    """Answer the parent's calls until it is gone."""
+    for number in SIGNALS:  # systemd signals all processes, and the parent still needs the state
+        signal(number, SIG_IGN)
+    threading.Thread(target=_exit_with_parent, daemon=True).start()
+    pipe, banned = Connection(descriptor), msgspec.json.decode(sys.argv[2], type=dict[str, str])
+
+    def objection(book: Book) -> str:
+        code = " ".join(each.sha256 for each in book.hosted_code)
+        pipe.send_bytes(msgspec.msgpack.encode(code))
+        return banned.get(code, "")
+
+    follower = Follower(sys.argv[1], objection=objection)
+    while True:
+        found: list[bytes] = []
+        match pipe.recv():
+            case "feed", lines:
+                follower.feed(map(decode_own, lines))
+            case "answers", [now]:
+                found += map(encode, follower.answers(int(now)))
+            case "snapshot", _:
+                found.append(follower.snapshot())
+            case "restore", [data]:
+                follower.restore(data)
+        pipe.send_bytes(msgspec.msgpack.encode(_Reply(found, follower.seq, follower.is_loaded, follower.has_ended)))
+
+
+def _exit_with_parent() -> NoReturn:
+    """Exit when standard input closes, even if the strategy hangs."""
+    os.read(0, 1)
+    os._exit(0)

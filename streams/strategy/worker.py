@@ -1,0 +1,277 @@
+"""Runs the strategies of the books in one journal, on Kafka or in an embedded log.
+
+A book's position shows whether an entry is its next one. If not, its follower starts from its saved state, reads to the
+journal's end, and answers only then. The library's rules run in the caller's thread. A book with a user's code gets a
+process, and a thread that waits for it.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+import zlib
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from hashlib import sha256
+from logging import getLogger
+from typing import NamedTuple, Protocol
+
+from quorum.schemas.base import NS_PER_S, Event, derived_event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BookResumed
+from quorum.schemas.events.operations import StateSaved, StrategySaved
+from quorum.strategies.host.follower import Follower
+from quorum.strategies.library import library
+from quorum.streams.journal.entries import BEHIND_NS
+from quorum.streams.strategy.process import FollowerProcess, ProcessLostError
+
+SAVE_EVERY_NS = 60 * NS_PER_S
+SAVED_BYTES_A_ROUND = 200_000
+"""A larger state is saved less often."""
+MAX_WAITING = 200
+"""Batches kept for a process that is busy. It reads older ones from the log."""
+RETRY_S, END_S = 1.0, 3.0
+log = getLogger("quorum.strategy")
+
+
+class Batch(NamedTuple):
+    """Journal entries, and the position in the log from which to read on."""
+
+    entries: Sequence[Event]
+    end: int
+
+
+class StrategyLog(Protocol):
+    """What strategies need of a log. One thread at a time uses it."""
+
+    def restore(self, books: Mapping[str, HostedBook]) -> Mapping[str, int]:
+        """Offer each book its saved states, newest first. Return the positions from which to read on."""
+
+    def read(self, start: int) -> Iterable[Batch]:
+        """Yield the journal from a position to its present end."""
+
+    def publish(self, answers: Sequence[Event]) -> None:
+        """Write to `targets`. Answers that get lost are published again."""
+
+    def save(self, saved: StateSaved, position: int) -> None:
+        """Store a state."""
+
+    def close(self) -> None:
+        """Finish writing."""
+
+
+class HostedBook:
+    """A follower, and its place in the log."""
+
+    def __init__(self, name: str, follower: Follower | FollowerProcess) -> None:
+        self.name, self.follower = name, follower
+        self.position = self.now = self.save_at = 0
+
+    def restore(self, saved: StateSaved) -> bool:
+        """Continue from a state. Return False and change nothing if it is damaged or not ours."""
+        try:
+            snapshot = zlib.decompress(saved.state)
+        except zlib.error:
+            return False
+        if is_restored := saved.book == self.name and self.follower.restore(snapshot):
+            self.now = saved.observed_at
+        return is_restored
+
+    def feed(self, batch: Batch) -> bool:
+        """Follow the book's new entries. Return False if some before them are missing."""
+        seq = self.follower.seq
+        if batch.entries[0].seq <= seq + 1 <= batch.entries[-1].seq:
+            self.follower.feed(batch.entries)
+            self.position, self.now = batch.end, batch.entries[-1].observed_at
+        return batch.entries[0].seq <= seq + 1
+
+    def is_retried_by(self, batch: Batch) -> bool:
+        """Return whether an operator resumes the book while its code is not loaded, for example after trusting it."""
+        follower = self.follower
+        return not follower.is_loaded and any(type(x) is BookResumed and x.seq > follower.seq for x in batch.entries)
+
+    def save(self, to: StrategyLog, now: int) -> None:
+        """Save the state, if there is one."""
+        self.save_at = now + SAVE_EVERY_NS
+        if snapshot := self.follower.snapshot():
+            state, name, seq = zlib.compress(snapshot, 1), self.name, self.follower.seq
+            fields = {"seq": seq, "state": state, "state_sha256": sha256(state).hexdigest()}
+            saved = derived_event(StrategySaved, name, "strategy-state", seq, book=name, at=self.now, **fields)
+            to.save(saved, self.position)
+            self.save_at += len(saved.state) // SAVED_BYTES_A_ROUND * SAVE_EVERY_NS
+
+
+class Followers:
+    """Keeps some followers at the end of their journal, and publishes their answers."""
+
+    def __init__(
+        self, strategy_log: StrategyLog, clock: Callable[[], int], start: Callable[[str], Follower | FollowerProcess]
+    ) -> None:
+        """`start` returns a new follower for a book."""
+        self._log, self._clock, self._start = strategy_log, clock, start
+        self.books: dict[str, HostedBook] = {}
+        self.dropped: set[str] = set()
+        """The books that have ended, or that run elsewhere."""
+
+    def drop(self, name: str) -> None:
+        """Follow a book no further."""
+        self.books.pop(name, None)
+        self.dropped.add(name)
+
+    def process(self, batches: Iterable[tuple[str, Batch]]) -> None:
+        """Take the newest entries, each batch with the name of its book."""
+        advanced, lost = set[str](), set[str]()
+        for name, batch in batches:
+            book = self.books.get(name)
+            if book is None or batch.entries[-1].seq > book.follower.seq:
+                (advanced if book and book.feed(batch) else lost).add(name)
+        new = {name: HostedBook(name, self._start(name)) for name in lost - {*self.books, *self.dropped}}
+        self.books |= new
+        for name, position in self._log.restore(new).items() if new else ():
+            new[name].position = position
+        old = self._clock() - BEHIND_NS
+        self._catch_up(lost | {book.name for book in self._among(advanced) if book.now < old})
+        self._answer(self._among(advanced | lost))
+
+    def _among(self, names: set[str]) -> list[HostedBook]:
+        return [self.books[name] for name in sorted(names & self.books.keys())]
+
+    def _catch_up(self, names: set[str]) -> None:
+        if not (behind := self._among(names)):
+            return
+        for name, batch in by_book(self._log.read(min(book.position for book in behind))):
+            book = self.books.get(name) if name in names else None
+            if book and not book.follower.has_ended and not book.feed(batch):
+                log.critical("strategy stopped: journal entries are missing", extra={"book": name})
+                self.drop(name)
+            if names <= self.dropped:
+                return
+
+    def _answer(self, books: Sequence[HostedBook]) -> None:
+        now = self._clock()
+        self._log.publish([answer for book in books for answer in book.follower.answers(now)])
+        if unsaved := next((book for book in books if now >= book.save_at), None):  # the others would wait for more
+            unsaved.save(self._log, now)
+        for book in books:
+            if book.follower.has_ended:
+                self.drop(book.name)
+
+    def close(self) -> None:
+        """Save all states."""
+        for book in self.books.values():
+            book.save(self._log, self._clock())
+        self._log.close()
+
+
+class IsolatedBook(threading.Thread):
+    """Feeds the process of one book, and replaces it if it is lost.
+
+    Code that hangs, or crashes twice at the same entry, would do so at every attempt. It is banned until the book is
+    resumed, so the next process reports the failure, and can reach a corrected file further on in the journal.
+    """
+
+    def __init__(self, book: str, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
+        super().__init__(name=f"strategy of {book}", daemon=True)
+        self._book, self._connect, self._clock = book, connect, clock
+        self._waiting = deque[Batch](maxlen=MAX_WAITING)
+        self._wake, self._stopping = threading.Event(), threading.Event()
+        self._banned: dict[str, str] = {}
+        self._crashed_at = -1
+        self._process: FollowerProcess | None = None
+
+    def add(self, batch: Batch) -> None:
+        """Hand over entries without waiting."""
+        self._waiting.append(batch)
+        self._wake.set()
+
+    def stop(self) -> None:
+        """Ask it to save its state and end."""
+        self._stopping.set()
+        self._wake.set()
+
+    def kill(self) -> None:
+        """End its process at once."""
+        if self._process:
+            self._process.kill()
+
+    def run(self) -> None:
+        while not self._stopping.is_set():
+            try:
+                self._run_process()
+            except Exception as error:  # noqa: BLE001 - a new process starts from the log, whatever has failed
+                log.warning("restarting after a failure", extra={"part": self.name, "error": str(error)})
+                self._stopping.wait(RETRY_S)
+
+    def _run_process(self) -> None:
+        self._process = process = FollowerProcess(self._book, self._banned)
+        try:
+            self._follow(Followers(self._connect(), self._clock, lambda _: process))
+        except ProcessLostError as error:
+            if process.code and (error.has_hung or process.seq == self._crashed_at):
+                self._banned[process.code] = str(error)
+            self._crashed_at = process.seq
+            raise
+        finally:
+            process.close()
+
+    def _follow(self, followers: Followers) -> None:
+        while not (self._stopping.is_set() or followers.dropped):
+            self._wake.wait()
+            self._wake.clear()
+            batches = [self._waiting.popleft() for _ in range(len(self._waiting))]
+            if (book := followers.books.get(self._book)) and any(map(book.is_retried_by, batches)):
+                self._banned.clear()
+                return
+            followers.process((self._book, batch) for batch in batches)
+        self._stopping.set()
+        followers.close()
+
+
+class Strategies:
+    """The strategies of one journal partition, or of an embedded log."""
+
+    def __init__(self, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
+        """`connect` opens the log for one thread, and `clock` returns the time in ns."""
+        self._connect, self._clock = connect, clock
+        self._followers = Followers(connect(), clock, lambda name: Follower(name, objection=self._isolate))
+        self._isolated: dict[str, IsolatedBook] = {}
+
+    def process(self, batches: Iterable[Batch]) -> None:
+        """Take the journal's newest entries. Raises what the log raises; the state is then unusable."""
+        own = list(by_book(batches))
+        self._followers.process(own)
+        for name, batch in own:
+            if isolated := self._isolated.get(name):
+                isolated.add(batch)
+
+    def _isolate(self, book: Book) -> str:
+        """Hand a book with a user's code over to a process, and return the objection to running it here."""
+        if all(code in library().values() for code in book.hosted_code):
+            return ""
+        if book.name not in self._isolated:
+            self._followers.drop(book.name)
+            self._isolated[book.name] = IsolatedBook(book.name, self._connect, self._clock)
+            self._isolated[book.name].start()
+        return "it runs in its own process"
+
+    def save(self) -> None:
+        """Save the states of the library's rules. Each process saves its own as it ends."""
+        self._followers.close()
+
+    def close(self) -> None:
+        """End the processes."""
+        until = time.monotonic() + END_S
+        for isolated in self._isolated.values():
+            isolated.stop()
+        for isolated in self._isolated.values():
+            isolated.join(max(until - time.monotonic(), 0.0))
+            isolated.kill()
+
+
+def by_book(batches: Iterable[Batch]) -> Iterable[tuple[str, Batch]]:
+    """Split each batch by book."""
+    for entries, end in batches:
+        own: dict[str, list[Event]] = {}
+        for entry in entries:
+            own.setdefault(entry.book, []).append(entry)
+        yield from ((name, Batch(each, end)) for name, each in own.items())

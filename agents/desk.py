@@ -64,6 +64,8 @@ class Holding:
     filled_at: int
     units: float
     """What equity gains if the price rises by 1."""
+    entered: tuple[int, float]
+    """If the position has grown since the price of this time: what it counts as, as a multiple of that price."""
     highs: Peaks
     """Of the window in which fast moves are measured. `lows` are negated."""
     lows: Peaks
@@ -96,6 +98,7 @@ class Holding:
         self.market, self.position, self.round_trip, self.orders = Market(), Position(), OpenTrade(), Orders()
         self.goal, self.trade, self.ending, self.wait, self.constraints = Goal(), None, Ending(), None, {}
         self.signal, self.permits, self.routed_to, self.filled_at, self.units = Signal(), Permits(), 0, 0, 0.0
+        self.entered = 0, 1.0
         self.lead, self.listings = self, [self]
         """The venues of a routed symbol. The first is the `lead`, whose bars and votes count."""
         self.highs, self.lows, self.breaches, self.doubted_fills = [], [], {}, []

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from decimal import Decimal
 
 from quorum.agents import accounts
-from quorum.agents.breakers import board, faults, markets, strategy, timetable, venue, voters
+from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable, venue, voters
 from quorum.agents.commands.dispatch import COMMANDS, is_allowed
 from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.money import ZERO
@@ -50,6 +50,8 @@ def record(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case 
     holding = desk.holdings.get(event.key)
     match event:
         # From the venue
+        case OrderAccepted() if holding and event.order in holding.orders.ended:
+            faults.report_stray_answer(desk, event, event.order)
         case OrderAccepted() if holding:
             answers.record_acceptance(desk, holding, event.order)
             board.count_rate(desk, "rejected_orders", is_bad=False)
@@ -165,6 +167,8 @@ def _book_fill(desk: Desk, holding: Holding, fill: OrderFilled) -> Decimal | Non
         faults.doubt_price(holding, fill, order)
         venue.measure_slippage(desk, holding, order, fill)
     pnl = accounts.book(desk, holding, fill)
+    if desk.watches_losses:
+        losses.follow_fill(holding, fill)
     answers.record_fill(desk, holding, fill, order)
     progress.follow_fill(desk, holding, fill, order, before)
     return pnl
@@ -184,13 +188,18 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
     """Note an order's end. Whatever its goal still calls for is placed again at the next decision."""
     order = answers.record_end(desk, holding, event.order)
     if order is None:
+        faults.report_stray_answer(desk, event, event.order)
         return
     is_rejection = isinstance(event, OrderRejected) and event.reason != NOT_RESTING and not order.is_post_only
     if is_rejection and answers.is_needed(holding, order):
         board.count_rate(desk, "rejected_orders", is_bad=True)
+    if holding.orders.backoffs:
+        faults.report_refusal(desk, holding, order, is_rejection=is_rejection)
     if not order.protects:
         desk.touch_waiting()
         if order.terms.role == "entry":
+            if text := faults.missed_entry(desk, holding, order, has_expired=isinstance(event, OrderExpired)):
+                desk.alert("warning", f"{holding.name}: {text}", holding.name)
             progress.follow_end(desk, holding, order, event.reason if isinstance(event, OrderCanceled) else "")
     elif isinstance(event, OrderCanceled) and event.reason == TOO_SMALL_ALONE:  # it has triggered
         progress.give_up(desk, holding, -order.terms.side, "stop" if order.terms.role == "stop" else "take-profit")

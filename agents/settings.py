@@ -17,7 +17,7 @@ from quorum.agents.ingestion import indicators, texts
 from quorum.agents.memory import lessons
 from quorum.agents.orders import requests
 from quorum.agents.record import record_stages
-from quorum.agents.risk import permits
+from quorum.agents.risk import permits, reviews
 from quorum.agents.rollout import stages
 from quorum.agents.state.memory import Memory
 from quorum.agents.state.trading import Answers, Balance, Goal
@@ -52,6 +52,7 @@ def continued(before: Desk, book: Book) -> Desk:
             if holding.name in before.holdings:
                 _adapt_holding(desk, holding, old)
         _adapt_routes(desk)
+        reviews.scale_again(desk)
         _adapt_strategy(desk, old)
         voting.adapt(desk, old)
         record_stages(desk, stages.adapt(desk, old))

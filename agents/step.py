@@ -26,7 +26,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus import voting
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import adoption, authors, exits, levels, progress
-from quorum.agents.goals.rolls import roll
+from quorum.agents.goals.rolls import end_if_over, roll
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import record_row
 from quorum.agents.memory import lessons
@@ -179,6 +179,8 @@ def advance(desk: Desk, holding: Holding) -> None:
     holding.quiet_from, holding.quiet_to, holding.wake_bar = -inf, inf, NEVER
     constrain(desk, holding)
     progress.pass_time(desk, holding)
+    if holding.trade and holding.trade.rolled:
+        end_if_over(desk, holding, holding.trade)
     if holding.goal.author == "operator":
         manual_trades.end_if_done(desk, holding)
     if desk.has_voters:
@@ -201,12 +203,14 @@ def constrain(desk: Desk, holding: Holding) -> None:
         board.halt(desk, holding.name, problem)
     if limit_s := desk.book.breakers.max_data_gap_s:
         markets.measure_silence(desk, holding, limit_s)
+    if desk.watches_losses:
+        losses.await_price(holding)
     if holding.breaches:
         board.trip_breached(desk, holding)
     if holding.constraints:
         board.reset_expired(desk, holding)
         if timetable.is_gone(holding):
-            progress.give_up_all(desk, holding, "closed")
+            progress.give_up_all(desk, holding, "gone")
         roll(desk, holding)
 
 

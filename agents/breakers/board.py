@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.progress import size_again
+from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.state.trading import Constraint
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.fields import as_name
+
+
+def is_open(desk: Desk, name: str, holding: Holding | None = None) -> bool:
+    """Return whether a breaker is open. One that new settings give another action may trip again."""
+    constraint = (holding or desk.breakers).constraints.get(name)
+    return constraint is not None and constraint.action == desk.book.breakers.action(name)
 
 
 def measure(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
@@ -21,7 +31,7 @@ def measure(desk: Desk, name: str, value: float, holding: Holding | None = None)
     limit, scope = desk.book.breakers.limit(name), holding or desk.breakers
     if limit is None or value <= limit:
         return
-    if name in scope.constraints:
+    if is_open(desk, name, holding):
         scope.constraints[name] = replace(scope.constraints[name], last_breach=(_until(desk, name), float(value)))
     else:
         scope.breaches[name] = max(float(value), scope.breaches.get(name, 0.0))
@@ -62,11 +72,17 @@ def _until(desk: Desk, name: str) -> int:
 
 def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
     """Open a breaker on an instrument or on the whole book, or extend it if it is open."""
-    is_new = name not in (holding or desk.breakers).constraints
+    is_new = not is_open(desk, name, holding)
+    if is_new and name in (holding or desk.breakers).constraints:
+        reset(desk, name, holding, "operator")
     tripped = _open(desk, name, holding, _until(desk, name), value)
     if is_new:
         text = f"{tripped.key}: the {name} breaker tripped{measured(tripped)} and {EFFECTS[tripped.action]}"
         desk.alert("critical" if tripped.action == "close" else "warning", text, tripped.key, "breaker")
+    if is_new and tripped.action == "ask":  # a person must see the entries that are under way, too
+        for each in holding.listings if holding else desk.listed:
+            cancel_entries(desk, each, name)
+            size_again(each)
 
 
 def halt(desk: Desk, key: str, problem: str) -> None:
@@ -108,7 +124,9 @@ def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
         if constraint.until > desk.now:
             if holding:
                 desk.wake(constraint.until, holding)
-        elif constraint.last_breach[0] > desk.now:
+        elif constraint.last_breach[0] > desk.now and constraint.last_breach[1] > (
+            desk.book.breakers.limit(name) or inf
+        ):
             _open(desk, name, holding, *constraint.last_breach)
         elif constraint.action == "close" and (holding.name in desk.active if holding else desk.active):
             until = desk.now + desk.book.breakers.cooldown_min * NS_PER_MIN

@@ -10,10 +10,12 @@ from quorum.agents.common.money import ZERO
 from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Order
+from quorum.schemas.base import Event
 from quorum.schemas.events.execution import EXTERNAL, Booking, FundingPaid, OrderFilled, forced_by
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 
-MAX_REFUSED_STOPS = 3
+MAX_REFUSALS = 3
+"""Number of refusals in a row of a stop or an exit at which a person is called."""
 MOST_MOVE = 2
 """Largest ratio between a fill's price and the recent prices, in either direction."""
 
@@ -86,9 +88,44 @@ def lost_stop(holding: Holding, ended: Order) -> str:
     """Return a problem if the venue keeps ending the only stop of an open position."""
     orders = holding.orders
     backoff, lot = orders.backoffs.get("stop"), orders.lots.get(ended.protects)
-    if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSED_STOPS and lot and lot.held):
+    if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSALS and lot and lot.held):
         return ""
     return "" if orders.has_sibling(ended) or ended.is_canceling else "the venue keeps no stop for the position"
+
+
+def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
+    """Alert that the executor has accepted or ended an order which is not working."""
+    text = f"{type(answer).__name__} for order {order}, which has ended or is unknown; reconcile the executor"
+    desk.alert("critical", text, answer.key, "invariant")
+
+
+def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: bool) -> None:
+    """Alert once if the venue keeps ending an exit, or rejects the move of a stop or a take-profit."""
+    name, role = holding.name, ended.terms.role
+    backoff = holding.orders.backoffs.get("move" if ended.protects else role)
+    if not backoff or backoff.seq != desk.seq:
+        return
+    if role == "exit" and backoff.count == MAX_REFUSALS:
+        text = f"{name}: the venue has ended {MAX_REFUSALS} exits in a row, and the position is still open"
+        desk.alert("warning" if ended.open < abs(holding.position.quantity) else "critical", text, name, "invariant")
+    elif ended.level and is_rejection and backoff.count == 1:
+        desk.alert(
+            "warning", f"{name}: the {role} was not moved to {ended.level.price}; the old one stays for now", name
+        )
+
+
+def missed_entry(desk: Desk, holding: Holding, ended: Order, *, has_expired: bool) -> str:
+    """Return what an operator should know of a manual or a real entry that has ended with little or nothing."""
+    is_missed, ordered = has_expired and not ended.has_filled, holding.orders.lots[ended.id].ordered
+    if holding.goal.request and is_missed:
+        return "the manual entry expired without a fill; request it again if you still want it"
+    waits_for_price = ended.terms.limit or ended.terms.trigger or desk.book.execution.rests
+    if ended.is_canceling or waits_for_price or not desk.book.accounts:
+        return ""
+    if is_missed:
+        return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
+    is_thin = ended.has_filled and holding.held(ended.terms.side) < ended.open
+    return f"an entry ended at {ordered - ended.open:f} of {ordered:f}; the market may be too thin" if is_thin else ""
 
 
 def record_difference(desk: Desk, event: DifferenceFound) -> None:

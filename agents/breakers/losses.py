@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.breakers.board import trip
+from quorum.agents.breakers.board import is_open, trip
 from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
+from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.execution import OrderFilled
 
 SLOT_NS = NS_PER_DAY // SLOTS
 
@@ -26,6 +28,25 @@ def follow_price(desk: Desk, holding: Holding, before: float) -> None:
         _estimate(desk)
     if state.equity < state.floor:
         desk.due = desk.now
+
+
+def follow_fill(holding: Holding, fill: OrderFilled) -> None:
+    """Count what a booked fill has added at its own price until there is a newer one. Buying after a gap is no loss."""
+    market, held = holding.market, holding.held(SIGN[fill.side])
+    if held and fill.occurred_at > market.priced_at and market.price > 0.0:
+        share = min(float(fill.quantity / held), 1.0)
+        holding.entered = market.priced_at, share * float(fill.price) / market.price + (1 - share) * _multiple(holding)
+
+
+def _multiple(holding: Holding) -> float:
+    priced_at, multiple = holding.entered
+    return multiple if priced_at == holding.market.priced_at else 1.0
+
+
+def await_price(holding: Holding) -> None:
+    """Ask for a decision at the price that replaces that of a fill, so that equity is added up anew."""
+    if _multiple(holding) != 1.0:
+        holding.quiet_from = inf
 
 
 def note_peak(desk: Desk, until: int) -> None:
@@ -49,6 +70,8 @@ def check_equity(desk: Desk) -> None:
     for name, mark, limit in _watched(desk):
         if (loss_pct := fall_pct(state.equity, mark)) > limit:
             trip(desk, name, loss_pct)
+            if name == "daily_loss":
+                state.lost_day_end = state.day_end
     if desk.now >= state.day_end:
         state.day_start, state.day_end = state.equity, desk.day_end()
         desk.wake(state.day_end)
@@ -68,15 +91,29 @@ def set_floor(desk: Desk) -> None:
     desk.breakers.floor = max(floors, default=-inf)
 
 
+def loss_pct_of(desk: Desk, name: str) -> float:
+    """Return what the breaker `drawdown` or `daily_loss` measures now."""
+    state = desk.breakers
+    return max(fall_pct(state.equity, state.peak if name == "drawdown" else state.day_start), 0.0)
+
+
 def _watched(desk: Desk) -> list[tuple[str, float, float]]:
-    """Return the breakers that are on and not open, each with the equity that it measures from and its limit."""
+    """Return the breakers that may trip, each with the equity that it measures from and its limit.
+
+    The loss on a day's last bar halts the next day. That day has its own loss, although the breaker is open.
+    """
     state, settings = desk.breakers, desk.book.breakers
     rows = (
         ("drawdown", state.peak, settings.max_drawdown_pct),
         ("daily_loss", state.day_start, settings.max_daily_loss_pct),
         ("rolling_loss", highest(state.recent_peaks, desk.now // SLOT_NS), settings.max_rolling_loss_pct),
     )
-    return [(name, mark, limit) for name, mark, limit in rows if limit is not None and name not in state.constraints]
+    return [
+        (name, mark, limit)
+        for name, mark, limit in rows
+        if limit is not None
+        if not is_open(desk, name) or (name == "daily_loss" and state.lost_day_end < state.day_end)
+    ]
 
 
 def _estimate(desk: Desk) -> None:
@@ -87,7 +124,7 @@ def _estimate(desk: Desk) -> None:
     for holding in map(desk.holdings.__getitem__, desk.active):
         holding.units = float(holding.position.quantity) * float(holding.instrument.multiplier)
         holding.units *= float(desk.rate(holding))
-        equity += holding.units * holding.market.price
+        equity += holding.units * holding.market.price * _multiple(holding)
     desk.breakers.equity = equity
 
 

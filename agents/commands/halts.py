@@ -10,7 +10,7 @@ from quorum.agents.common.changes import limits_with
 from quorum.agents.desk import Desk
 from quorum.agents.goals import progress
 from quorum.agents.orders import requests
-from quorum.agents.risk import permits
+from quorum.agents.risk import permits, reviews
 from quorum.agents.state.trading import Constraint
 from quorum.schemas.events.control import (
     BookPaused,
@@ -71,6 +71,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
     for holding in desk.listed:
         requests.cancel_entries(desk, holding, "new limits")
         progress.size_again(holding)
+    reviews.scale_again(desk)
     desk.touch_all()
 
 

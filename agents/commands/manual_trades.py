@@ -126,7 +126,11 @@ def _may_exit(desk: Desk, holding: Holding, event: TradeRequested, consent: Perm
             text = f"{event.operator} keeps {holding.name} flat until the strategy's next signal; no order was needed"
             desk.alert("info", text)
         return True
-    proposal = consent.proposal if consent else decisions.propose_exit(desk, holding, Terms("exit", -side)).id
+    proposal = (
+        consent.proposal
+        if consent
+        else decisions.propose_exit(desk, holding, Terms("exit", -side), needs_confirmation=must_ask).id
+    )
     if quantity:
         _ask(desk, holding, event, SizedLeg(-side, 0.0), quantity, proposal)
     else:
@@ -142,11 +146,11 @@ def _may_enter(desk: Desk, holding: Holding, event: TradeRequested, consent: Per
     entry = Missing(leg, Terms("entry", leg.side, leg.limit), leg.quantity, leg.stop, leg.take_profit)
     entry.proposal = consent.proposal if consent else ""
     if isinstance(cut := denial or try_out(desk, holding, entry), Denial):
-        decisions.log_rejection(desk, holding, decisions.propose(desk, holding, entry), cut, event.id, ZERO)
+        decisions.log_rejected_entry(desk, holding, entry, cut)
     elif consent or not (event.needs_confirmation or permits.needs_person(desk, holding, leg.side, cut)):
         return True
     else:
-        _ask(desk, holding, event, leg, cut.quantity, decisions.propose(desk, holding, entry))
+        _ask(desk, holding, event, leg, cut.quantity, decisions.propose(desk, holding, entry, needs_confirmation=True))
     return False
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorum.agents.common.money import level_on_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
 from quorum.schemas.events.decisions import TradeApproved
@@ -85,7 +86,9 @@ def place_protection(
     replaces: str = "",
 ) -> None:
     """Request the stop or the take-profit of an entry."""
-    lot = holding.orders.lots[entry]
+    lot, price = holding.orders.lots[entry], level.price
+    if kind and price and (tick := holding.instrument.at(desk.now).tick_size) and price % tick:  # the tick has changed
+        price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
     request = desk.emit(
         OrderRequested,
         holding.name,
@@ -96,7 +99,7 @@ def place_protection(
         quantity=lot.ordered,
         role=role,
         approval=lot.approval,
-        trigger_price=level.price,
+        trigger_price=price,
         trigger_distance=None if level.percent else level.distance,
         trigger_pct=level.percent,
         protects=entry,

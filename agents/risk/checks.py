@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from decimal import Decimal
+from functools import partial
 from typing import cast
 
+from msgspec.structs import asdict
+
+from quorum.agents.breakers.losses import loss_pct_of
 from quorum.agents.common import margin
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure, level_on_tick, moved_by_bps, price_step
@@ -14,7 +18,7 @@ from quorum.agents.common.rejections import Denial, Reason
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.levels import price_of
 from quorum.agents.state.trading import Missing, Terms
-from quorum.schemas.base import NS_PER_S, venue_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.decisions import Checked
 
@@ -45,6 +49,24 @@ def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, pass
     return None
 
 
+def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tuple[Checked, ...]:
+    """Return the reason of a rejection, and the other checks that its entry fails."""
+    own, counts = desk.derived(checks_of)
+    is_priced = holding.market.price > 0.0 and entry.leg.price > ZERO
+    others = filter(None, (apply([row], desk, holding, entry, []) for row in own + counts if is_priced))
+    return tuple(
+        Checked(limit=each.limit, limit_value=each.limit_value, value=each.value, reason=each.reason)
+        for each in dict.fromkeys((denial, *others))
+    )
+
+
+def _loss(name: str, desk: Desk, _: Holding, __: Missing) -> Reading:
+    """Measure a loss. Whether it is too large is for its breaker to say, which sees every price."""
+    opened = desk.breakers.constraints.get(name)
+    is_halted = opened is not None and opened.action in ("stop", "close")
+    return not is_halted, f"{desk.book.breakers.limit(name):g}", f"{loss_pct_of(desk, name):.4f}"
+
+
 def _restricted(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
     return FAILED if holding.instrument.is_among(desk.limits.restricted) else None
 
@@ -54,7 +76,9 @@ def _short_sale(_: Desk, holding: Holding, entry: Missing) -> Reading | None:
 
 
 def _hours(desk: Desk, holding: Holding, _: Missing) -> Reading | None:
-    return FAILED if holding.entry_hours and not holding.entry_hours.closes_at(desk.now) else None
+    if not holding.entry_hours or holding.entry_hours.closes_at(desk.now):
+        return None
+    return False, "", f"opens in {-((desk.now - holding.entry_hours.next_open(desk.now)) // NS_PER_MIN)} min"
 
 
 def _tick(desk: Desk, holding: Holding, _: Missing) -> Reading:
@@ -99,7 +123,7 @@ def _collar(desk: Desk, holding: Holding, entry: Missing, reference: Decimal, mo
         return False, figure(most), "no fresh quote"
     terms, quote = entry.terms, _fresh_quote(desk, holding)
     reference = _when_traded(terms, reference) if terms.limit else reference
-    price = terms.limit or (quote[terms.side > 0] if quote else exact(holding.market.price))
+    price = terms.limit or entry.limit or (quote[terms.side > 0] if quote else exact(holding.market.price))
     bps = abs(price - reference) * 10_000 / reference
     return bps <= most, figure(most), figure(bps)
 
@@ -163,7 +187,7 @@ def reward_to_risk(
     if stop is None or profit is None:
         return not least, figure(least), "no stop" if stop is None else "no target"
     reward, risk = abs(profit - price), abs(price - stop)
-    return reward + tick > least * (risk - tick), figure(least), figure(reward / risk)
+    return reward + tick > least * (risk - tick), figure(least), figure(reward / (risk or tick))
 
 
 def _isolated_distance(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
@@ -191,6 +215,8 @@ def _open_orders(desk: Desk, _: Holding, __: Missing) -> Reading:
 
 
 CHECKS: tuple[Check, ...] = (
+    ("breaker", "max_daily_loss_pct", partial(_loss, "daily_loss")),
+    ("breaker", "max_drawdown_pct", partial(_loss, "drawdown")),
     ("restricted", "restricted", _restricted),
     ("not shortable", "", _short_sale),
     ("the venue is closed", "hours", _hours),
@@ -215,7 +241,8 @@ COUNTS: tuple[Check, ...] = (
 
 def checks_of(desk: Desk) -> tuple[list[Check], list[Check]]:
     """Return the rows of `CHECKS` and of `COUNTS` without those whose setting is empty."""
+    settings = asdict(desk.book.breakers) | asdict(desk.limits)
     checks, counts = (
-        [row for row in table if getattr(desk.limits, row[1], True) not in (None, (), {})] for table in (CHECKS, COUNTS)
+        [row for row in table if settings.get(row[1], True) not in (None, (), {})] for table in (CHECKS, COUNTS)
     )
     return checks, counts

@@ -5,7 +5,7 @@ from __future__ import annotations
 from decimal import Decimal
 from math import inf
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from quorum.agents.breakers.timetable import flat_span
 from quorum.agents.common.money import COST_STEP, FINEST_TICK, exact, plain
@@ -17,7 +17,7 @@ from quorum.agents.goals import votes
 from quorum.agents.goals.progress import drop_leg, is_tried_once
 from quorum.agents.memory import trades
 from quorum.agents.orders import styles
-from quorum.agents.risk.checks import collar_price
+from quorum.agents.risk.checks import collar_price, failures
 from quorum.agents.state.trading import Missing, Terms, Trigger, Wait
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
@@ -60,7 +60,7 @@ def _vote_id(desk: Desk, holding: Holding) -> str:
     return "" if holding.goal.request else vote.id if vote else stated.vote if stated else ""
 
 
-def propose_exit(desk: Desk, holding: Holding, terms: Terms) -> TradeProposed:
+def propose_exit(desk: Desk, holding: Holding, terms: Terms, *, needs_confirmation: bool = False) -> TradeProposed:
     """Log why a position is to be reduced."""
     goal, name, (reason, kind) = holding.goal, holding.name, _why_exit(desk, holding, terms)
     is_forced = desk.constrained(holding, "close")
@@ -78,6 +78,7 @@ def propose_exit(desk: Desk, holding: Holding, terms: Terms) -> TradeProposed:
         weight=None if is_forced else _weight(holding),
         consensus=_vote_id(desk, holding),
         request="" if is_forced or kind else goal.request,
+        needs_confirmation=needs_confirmation,
     )
 
 
@@ -105,7 +106,7 @@ def _weight(holding: Holding) -> float | None:
     return None if goal.unit != "weight" else goal.now.side * goal.now.size if goal.now else 0.0
 
 
-def propose(desk: Desk, holding: Holding, entry: Missing) -> str:
+def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation: bool = False) -> str:
     """Log an entry unless a person has been asked about it, and return the id of its proposal."""
     if entry.proposal:
         return entry.proposal
@@ -132,6 +133,7 @@ def propose(desk: Desk, holding: Holding, entry: Missing) -> str:
         weight=_weight(holding),
         consensus=_vote_id(desk, holding),
         request=goal.request,
+        needs_confirmation=needs_confirmation,
     )
     if desk.keeps_trades and not adds:
         trades.show_recalled(desk, holding, terms.side, proposal.id)
@@ -216,7 +218,7 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
     is_final = is_tried_once(holding, entry.leg) and when is not When.EXIT
     if holding.market.bars >= logs_from or entry.proposal or is_final:
         logs_from = holding.market.bars + retry_bars(desk.bar_s)
-        log_rejection(desk, holding, propose(desk, holding, entry), denial, goal.request, holding.reach(side))
+        log_rejected_entry(desk, holding, entry, denial)
         holding.permits.confirmations = [x for x in holding.permits.confirmations if x.proposal != entry.proposal]
     opens = entry.leg is next((leg for leg in goal.entries if leg.side == side), None) and not holding.reach(side)
     if is_final or (when is When.NEW_SIGNAL and opens):
@@ -237,6 +239,14 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
         holding.wake_bar = min(holding.wake_bar, logs_from if when is When.LATER else holding.market.bars + 1)
     if when in (When.EXIT, When.LATER):
         desk.waiting[holding.name] = None
+
+
+def log_rejected_entry(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> None:
+    """Emit an entry's proposal and its rejection."""
+    if desk.limits.log_checks:
+        denial = replace(denial, checks=failures(desk, holding, entry, denial))
+    proposal = propose(desk, holding, entry)
+    log_rejection(desk, holding, proposal, denial, holding.goal.request, holding.reach(entry.terms.side))
 
 
 def log_rejection(desk: Desk, holding: Holding, proposal: str, denial: Denial, request: str, adds_to: Decimal) -> None:

@@ -28,6 +28,17 @@ def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Dec
     return scale
 
 
+def scale_again(desk: Desk) -> None:
+    """Fit what is left to buy of a portfolio to new limits, so that its proportions stay."""
+    stated = {x: x.signal.stated for x in desk.listed if x.signal.stated and x.signal.stated.unit == "weight"}
+    weights = {x.name: leg.size for x, each in stated.items() for leg in each.target.legs if leg.size}
+    scale, _ = scale_of_weights(desk, weights)
+    for holding, each in stated.items():
+        goal, each.scale = holding.trading.goal, scale
+        if goal.unit == "weight" and goal.now and not goal.now.is_firm and holding.name in weights:
+            goal.now.size = abs(weights[holding.name]) * scale
+
+
 def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool:
     """Approve or reject a wider stop. Every limit that has read the entry's stop must hold for this one too."""
     name = holding.name

@@ -21,6 +21,9 @@ from quorum.schemas.events.decisions import Route
 def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]:
     """Return the entries to judge at this listing. There are none if a new position is better opened at another."""
     entry = entries[0]
+    if any(each.position.quantity for each in holding.listings if each is not holding):  # it has had a late fill
+        desk.waiting[holding.name] = None
+        return []
     is_entering = any(order.terms.role == "entry" for order in holding.orders.working.values())
     is_asked = holding.permits.confirmations or holding.permits.checks
     if is_entering or is_asked or entry.leg.schedule or holding.held(holding.goal.side):
@@ -29,7 +32,8 @@ def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]
     able = [each for each in holding.listings if not routes[each].excluded]
     best = min(able, key=lambda each: routes[each].net_price * entry.leg.side, default=holding)
     if not able:  # another listing may come back first
-        holding.lead.wake_bar = holding.lead.market.bars + 1
+        for each in holding.listings:
+            each.wake_bar = each.market.bars + 1
     if best is holding and _lags(holding):
         earlier, holding.wait = holding.wait, None
         reject(desk, holding, entry, Denial("stale price"), earlier)

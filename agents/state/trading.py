@@ -164,6 +164,8 @@ class Breakers(Struct):
     peak: float
     day_start: float
     day_end: int = 0
+    lost_day_end: int = 0
+    """End of the last day whose loss has tripped its breaker."""
     floor: float = 0.0
     """Equity below which a breaker trips."""
     recent_peaks: Peaks = []
@@ -327,7 +329,9 @@ class Goal(Struct):
         return [self.now, *self.adds] if self.now else self.adds
 
 
-Why = Literal["stop", "take-profit", "time limit", "limit exit", "exit", "closed", "passed", "refused", "manual"]
+Why = Literal[
+    "stop", "take-profit", "time limit", "limit exit", "exit", "closed", "gone", "passed", "refused", "manual"
+]
 """`exit`: by the book's `exits`. `closed`: by a constraint or from outside. `passed`: the price was beyond the entry's
 own stop or take-profit. `manual`: an operator has traded the instrument."""
 

@@ -28,7 +28,7 @@ MAX_UNITS = 2.0**61
 """Three amounts below this add up within 64 bits."""
 ERROR = 1e-14
 """Bound on the relative error of the few float operations behind a size or a limit."""
-SIZE_DIGITS = 12
+SIZE_DIGITS = 13
 """The sizer rounds a quantity to so many digits, and then down to lots."""
 KEEP = 2
 """In place of a side: the rule does not know."""
@@ -111,10 +111,9 @@ def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Te
         unit, lots = closes[n] * terms.tick_value, 0
         if turns[n, 2]:
             equity, error = cash + held * unit, (abs(cash) + abs(held) * unit) * ERROR
-            least, most = (equity - error) * terms.order_share / unit, (equity + error) * terms.order_share / unit
-            if terms.lots >= 0:
-                least = most = float(terms.lots)
-            if (lots := _whole_lots(least, terms)) != _whole_lots(most, terms):
+            fixed, share = max(terms.lots, 0), terms.order_share / unit if terms.lots < 0 else 0.0
+            lots = _whole_lots(fixed + (equity - error) * share, terms)
+            if lots != _whole_lots(fixed + (equity + error) * share, terms):
                 return -1
             largest = (lots + 1) * max(closes[n], float(fills[n])) * terms.tick_value  # limits act before rounding
             if lots * unit <= terms.min_notional or largest >= (equity - error) * terms.max_share:

@@ -24,7 +24,7 @@ def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Dec
     held = {name: round(value / (float(equity) or 1.0), 6) for name, value in values.items() if value}
     wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=held)
     scale, limit = scale_of_weights(desk, weights)
-    desk.emit(PortfolioScaled, desk.book.name, wanted.id, of="weights", scale=scale, limit=limit)
+    desk.emit(PortfolioScaled, desk.book.name, wanted.id, scale=scale, limit=limit)
     return scale
 
 

@@ -160,13 +160,6 @@ class PositionWanted(Event, frozen=True, kw_only=True):
     reason: Note
 
 
-class RuleFailed(Event, frozen=True, kw_only=True):
-    """The book's own rule raised an exception or gave an invalid answer. A replay ends; a live book opens nothing."""
-
-    file: Name
-    error: Note
-
-
 class TradeProposed(Event, frozen=True, kw_only=True):
     """The strategy or an operator wants a position. `reason` explains why; `consensus` is the id of its vote."""
 
@@ -181,36 +174,19 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     """Market price at the time of the proposal."""
     reason: Note
     consensus: Label = ""
-    stop_price: Level | None = None
-    """Stop as a price, if the vote or the rule set one. Otherwise `stop_distance` counts from the price of the
-    entry's first fill. The same holds for the target."""
-    target_price: Level | None = None
-    stop_distance: Level | None = None
-    target_distance: Level | None = None
     limit_price: Level | None = None
     """Worst price at which to enter or, for a `limit_exit`, to leave."""
-    fraction: Share | None = None
-    """Part of the full size that the rule wants; null for all of it."""
     request: Label = ""
-    """Id of the `TradeRequested`, if the trade is manual. The next two fields come from it."""
-    max_quantity: DecimalSize | None = None
+    """Id of the `TradeRequested`, if the trade is manual."""
     needs_confirmation: bool = False
     exit_kind: ExitKind | None = None
-    """Set if the book's `exits` call for the trade. A partial exit closes only `max_quantity`."""
+    """Set if the book's `exits` call for the trade."""
     adds: bool = False
     """Whether the trade adds to the open position, or to the entries that are to open it."""
     weight: float | None = None
-    """Share of equity that a portfolio trades towards. `max_quantity` is then the size, whatever `risk.order_pct`."""
+    """Share of equity that a portfolio trades towards."""
     trigger_price: Level | None = None
     """Price from which a stop entry trades."""
-    stop_pct: Level | None = None
-    """Distance of the stop in percent of the first fill. `stop_distance` is then what that is expected to be, and the
-    same holds for the target."""
-    target_pct: Level | None = None
-    either_side: bool = False
-    """Whether it closes nothing on the other side: it is a stop entry, which never trades against a position."""
-    is_sized: bool = False
-    """Whether it places an add again, or rolls a future. `max_quantity` is then the size, as approved before."""
 
 
 class StopProposed(Event, frozen=True, kw_only=True):
@@ -281,6 +257,8 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """True if the trade only closes an open position."""
     clamps: Annotated[tuple[Clamp, ...], FEW] = ()
     stop_price: DecimalLevel | None = None
+    """Stop as a price, if the vote or the rule set one. Otherwise `stop_distance` counts from the price of the
+    entry's first fill. The same holds for the target."""
     target_price: DecimalLevel | None = None
     stop_distance: DecimalLevel | None = None
     target_distance: DecimalLevel | None = None
@@ -303,11 +281,11 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """The limits that an entry passed, if `risk.log_checks` is on."""
     collar_price: DecimalLevel | None = None
     """Worst price that the price collars allow. An entry at the market is sent with this limit."""
-    closes_at: TimeOrZero = 0
-    """When the venue closes, if it has trading hours. Every order of the entry expires before."""
     trigger_price: DecimalLevel | None = None
-    """See `TradeProposed`, also for the next two."""
+    """Price from which a stop entry trades."""
     stop_pct: DecimalLevel | None = None
+    """Distance of the stop in percent of the first fill. `stop_distance` is then what that is expected to be, and the
+    same holds for the target."""
     target_pct: DecimalLevel | None = None
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated
 
 from quorum.schemas.base import Event
 from quorum.schemas.fields import PER_INSTRUMENT, DecimalChange, Label, Name, Share
@@ -22,16 +22,11 @@ class IncreasesProposed(Event, frozen=True, kw_only=True):
 
     quantities: Annotated[dict[Name, DecimalChange], PER_INSTRUMENT]
     """What to buy, or to sell short if negative, by instrument."""
-    can_wait: bool = False
-    """Whether reductions are working whose room is worth waiting for."""
 
 
 class PortfolioScaled(Event, frozen=True, kw_only=True):
-    """Risk has judged the weights or the increases that are its `cause`. All are multiplied by `scale`."""
+    """Risk has judged the weights that are its `cause`. All are multiplied by `scale`."""
 
-    of: Literal["weights", "increases"]
     scale: Share
     limit: Label = ""
     """The limit that sets the scale; empty if everything fits."""
-    waits: bool = False
-    """Whether the increases wait for the reductions instead, and are then proposed again."""

@@ -18,6 +18,7 @@ from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.lessons import LessonProposed, Sample
 from quorum.schemas.events.parts import AccountPart, CandlesPart, Passage, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.rollout import CandidateScored, Performance
+from quorum.schemas.events.targets import EntryCap, EntryChecked, Leg, Levels, Target, TargetsStated
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import (
     InstructionPart,
@@ -28,7 +29,7 @@ from quorum.schemas.events.verdicts import (
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full
 
-PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
+PARTS: dict[type[Record], tuple[type[Record], str, int | None]] = {
     Vote: (ConsensusFailed, "votes", 1),
     Clamp: (TradeApproved, "clamps", 0),
     Checked: (TradeApproved, "checks", 0),
@@ -47,8 +48,12 @@ PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
     AccountPart: (QuestionAsked, "prompt", 8),
     Passage: (PassagesRetrieved, "passages", 0),
     Reading: (HistoryGiven, "readings", 0),
+    Target: (TargetsStated, "targets", 0),
+    Leg: (Target, "legs", 0),
+    Levels: (Leg, "levels", None),
+    EntryCap: (EntryChecked, "caps", 0),
 }
-"""Location of each part in a golden event: event type, field and, in a list, index."""
+"""Location of each part in a golden event: the record that has it, field and, in a list, index."""
 RECORDS: dict[str, type[Record]] = {kind.__name__: kind for kind in (*EVENT_TYPES, *PARTS)}
 
 NUMBERS = {
@@ -57,6 +62,7 @@ NUMBERS = {
         TradeTicked.price QuoteTicked.bid QuoteTicked.ask BarClosed.open BarClosed.high BarClosed.low BarClosed.close
         TradeProposed.price PastBar.high PastBar.low PastBar.close""",
     "price": """
+        Leg.limit Leg.trigger Levels.take_profit_pct CheckRequested.price
         VerdictGiven.stop_price VerdictGiven.target_price ConsensusReached.stop_price ConsensusReached.target_price
         PricePart.close
         TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
@@ -64,11 +70,11 @@ NUMBERS = {
     "level": """
         PlacementStarted.stop_price PlacementChanged.trigger_price
         PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size OrderRequested.trigger_pct
-        OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
+        OrderRequested.limit_price OrderRequested.trigger_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
-        TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
+        TradeApproved.stop_distance
         TradeApproved.target_distance TradeApproved.collar_price TradeProposed.trigger_price
-        TradeApproved.trigger_price TradeProposed.stop_pct TradeProposed.target_pct TradeApproved.stop_pct
+        TradeApproved.trigger_price TradeApproved.stop_pct
         TradeApproved.target_pct StopProposed.stop_price StopApproved.stop_price""",
     "size": """
         PlacementStarted.quantity PlacementChanged.quantity ActionApplied.lot_size
@@ -83,6 +89,7 @@ NUMBERS = {
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
         EquityMarked.gross_exposure JournalProcessed.gross_quantity""",
     "price or zero": """
+        Levels.stop Levels.take_profit
         PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price
         ActionTaken.per_share ActionApplied.price""",
     "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity",
@@ -93,6 +100,7 @@ NUMBERS = {
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt ToolCalled.step Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
+        TargetsStated.saw TargetsStated.epoch TargetsStated.bars_needed
         PastBar.volume TermsPart.bar_s TermsPart.horizon_min TermsPart.every_min AccountPart.positions
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
         Performance.outcomes Performance.drawdown Performance.lag Performance.rounds Performance.missed
@@ -121,7 +129,7 @@ NUMBERS = {
         NewsVetted.sentiment SentimentMeasured.mean_score TextPart.sentiment PricePart.text_sentiment
         PositionWanted.position PositionPredicted.position""",
     "funding rate": "FundingSettled.rate",
-    "0 to 100": "PricePart.rsi",
+    "0 to 100": "PricePart.rsi Levels.stop_pct Levels.trail_pct TargetsStated.tolerance_pct",
     "time": """
         Passage.observed_at PassagesRequested.deadline_at
         TermsPart.observed_at CandlesPart.observed_at ValuePart.observed_at VotePart.observed_at
@@ -132,14 +140,15 @@ NUMBERS = {
         QuestionAsked.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
         BacklogFound.until BookMoved.last_at""",
     "time or zero": """
+        Target.until TargetsStated.bar_end HaltRequested.until
         PastBar.opened_at ValuePart.about
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
-        TradeApproved.closes_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         ExecutorReported.counted_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
+        Leg.size EntryCap.notional CheckRequested.notional CheckRequested.stop_price
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
         VotePart.return_pct AccountPart.position_pct AccountPart.cash_pct AccountPart.entry_price AccountPart.quantity
         AccountPart.equity
@@ -208,6 +217,7 @@ MULTILINE = {
         ProcessingFailed.error ModelCallStarted.sent ToolCalled.arguments ToolCalled.result
         InstructionPart.text TextPart.text""",
     2_000: """
+        Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
         Passage.text PassagesRequested.query PassagesRetrieved.failure
         LessonApproved.reason LessonDismissed.reason RulesChanged.reason RulesProposed.reason NoticeQueued.text
         PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
@@ -225,6 +235,7 @@ MULTILINE = {
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
 MAY_BE_EMPTY = """
+    Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
     Passage.source Passage.title Passage.text PassagesRequested.query PassagesRetrieved.failure
     AccountPart.currency
     NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
@@ -289,8 +300,8 @@ def fields_of(*kinds: type) -> list[str]:
 
 def part_of(kind: type[Record]) -> Record:
     if kind in PARTS:
-        event, field, index = PARTS[kind]
-        value = getattr(full(event), field)
+        owner, field, index = PARTS[kind]
+        value = getattr(part_of(owner), field)
         part = value if index is None else value[index]
         assert type(part) is kind
         return part
@@ -305,12 +316,12 @@ def changed(path: str, value: object) -> tuple[Event, str]:
     part = msgspec.structs.replace(part_of(record), **{field: value})
     if isinstance(part, Event):
         return part, field
-    kind, list_field, index = PARTS[record]
-    if index is None:
-        return msgspec.structs.replace(full(kind), **{list_field: part}), f"{list_field}.{field}"
-    parts = list(getattr(full(kind), list_field))
-    parts[index] = part
-    return msgspec.structs.replace(full(kind), **{list_field: tuple(parts)}), f"{list_field}[{index}].{field}"
+    owner, place, index = PARTS[record]
+    parts = getattr(part_of(owner), place)
+    event, outer = changed(
+        f"{owner.__name__}.{place}", part if index is None else (*parts[:index], part, *parts[index + 1 :])
+    )
+    return event, f"{outer}.{field}" if index is None else f"{outer}[{index}].{field}"
 
 
 def as_type_of(path: str, number: str) -> float | Decimal | None:

@@ -160,7 +160,7 @@ def test_rejects_texts_that_could_control_a_terminal_or_break_a_log_line() -> No
 def test_rejects_a_word_outside_the_fields_list(path: str) -> None:
     for value in ("", "perhaps", 1):
         assert_refused(path, value)
-    is_optional = path in ("OutcomeMeasured.timeframe", "OutcomeMeasured.regime", "TermsPart.rule")
+    is_optional = path in ("OutcomeMeasured.timeframe", "OutcomeMeasured.regime", "TermsPart.rule", "AlertRaised.kind")
     (assert_accepted if is_optional else assert_refused)(path, None)
 
 
@@ -181,7 +181,13 @@ def test_rejects_bytes_too_long_for_a_record(path: str) -> None:
 def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> None:
     name, field = path.split(".")
     item = getattr(part_of(RECORDS[name]), field)[-1 if field == "depth" else 0]  # only empty levels may repeat
-    limit = {"QuoteTicked.depth": 396, "HistoryGiven.bars": 5_000, "QuestionAsked.prompt": 5_000}.get(path, 100)
+    limits = {
+        "QuoteTicked.depth": 396,
+        "HistoryGiven.bars": 5_000,
+        "QuestionAsked.prompt": 5_000,
+        "TargetsStated.targets": 10_000,
+    }
+    limit = limits.get(path, 100)
     assert_accepted(path, (item,) * limit)
     assert_refused_as_read(path, (item,) * (limit + 1))
     assert_refused(path, [item])

@@ -22,6 +22,7 @@ from quorum.schemas.events import (
     placements,
     predictions,
     rollout,
+    targets,
     texts,
     trades,
     verdicts,
@@ -44,6 +45,7 @@ MODULES = (
     placements,
     predictions,
     rollout,
+    targets,
     texts,
     trades,
     verdicts,
@@ -51,7 +53,7 @@ MODULES = (
 )
 
 
-def test_every_event_type_belongs_to_one_topic_but_an_executors_to_two() -> None:
+def test_every_event_type_belongs_to_one_topic_but_fills_and_targets_to_two() -> None:
     defined = {
         value
         for module in MODULES
@@ -64,7 +66,8 @@ def test_every_event_type_belongs_to_one_topic_but_an_executors_to_two() -> None
     assert len(EVENT_TYPES) == len(defined)
     for topic in TOPICS:
         for kind in topic.events:
-            assert TOPICS_OF[kind] == (("fills", "paper-fills") if "fills" in topic.name else (topic.name,))
+            own = ("fills", "paper-fills") if "fills" in topic.name else (topic.name,)
+            assert TOPICS_OF[kind] == (("targets", "external-targets") if kind is targets.TargetsStated else own)
             assert TOPIC_OF[kind] == TOPICS_OF[kind][0]
 
 
@@ -94,6 +97,8 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
         "tweets",
         "news",
         "verdicts",
+        "targets",
+        "external-targets",
         "fills",
         "paper-fills",
         "control",

@@ -94,7 +94,7 @@ class Weights:
         match event:
             case WeightsWanted():
                 self._weights, self._asked = {name: Decimal(repr(x)) for name, x in event.weights.items()}, set()
-            case PortfolioScaled(of="weights"):
+            case PortfolioScaled():
                 yield from self._of_scale(event)
             case IncreasesProposed():
                 self._asked |= event.quantities.keys()
@@ -150,7 +150,8 @@ class Weights:
         held, lot = self._checker.accounts.quantity[name], self._instruments[name].lot_size
         if not event.reduce_only and self._weights.get(name, ZERO) * side <= 0:
             yield "an entry is on a side that has no weight"
-        if event.cause not in self._proposals:  # a halt closes the position, or a person confirms an earlier size
+        if event.cause not in self._proposals or self._checker.decisions[event.id].continues:
+            # A halt closes the position, or a schedule goes on with the size of its first order.
             return
         wanted = self._lots(name)
         if event.reduce_only:

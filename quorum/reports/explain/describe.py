@@ -224,7 +224,7 @@ def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), mos
 
 
 def _scaled(e: PortfolioScaled) -> str:
-    return f"Risk scaled the {e.of} to {100 * e.scale:.4g} % for {e.limit}" if e.limit else f"The {e.of} fit all limits"
+    return f"Risk scaled the weights to {100 * e.scale:.4g} % for {e.limit}" if e.limit else "The weights fit all limits"
 
 
 _SENTENCES: dict[type[Event], Callable[[Any], str]] = {

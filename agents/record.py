@@ -40,7 +40,7 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 from quorum.schemas.events.rollout import DemotionRequested, ModelStageChanged, PromotionRequested
-from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyFailed, TargetsStated
+from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyFailed, StrategyWarned, TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
@@ -68,6 +68,8 @@ def record(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case 
             record_targets(desk, event)
         case StrategyFailed():
             strategy.record_failure(desk, event)
+        case StrategyWarned():
+            desk.alert("warning", event.text)
         case EntryChecked() if holding:
             permits.record_check(desk, holding, event)
         case HaltRequested():
@@ -166,6 +168,9 @@ def _book_fill(desk: Desk, holding: Holding, fill: OrderFilled) -> Decimal | Non
     elif order:
         faults.doubt_price(holding, fill, order)
         venue.measure_slippage(desk, holding, order, fill)
+    if fill.order in holding.orders.ended:
+        text = f"{holding.name}: an order has filled after its end. The fill is booked, and any surplus is closed"
+        desk.alert("critical", text, holding.name, "invariant")
     pnl = accounts.book(desk, holding, fill)
     if desk.watches_losses:
         losses.follow_fill(holding, fill)
@@ -228,7 +233,7 @@ def record_corporate_action(desk: Desk, holding: Holding, event: ActionTaken) ->
         timetable.keep_flat(holding, DELISTED)
     answers.empty_lots(holding)
     if action.held and not action.quantity:
-        progress.give_up(desk, holding, 1 if action.held > ZERO else -1, "closed")
+        progress.follow_cash_out(desk, holding, sign(action.held))
     desk.priced_seq = desk.seq
     desk.touch(holding)
     desk.touch_waiting()

@@ -21,7 +21,8 @@ _MODULES = {
     "luck": "quorum.research.comparison",
     "replay": "quorum.research.backtest",
     "sweep": "quorum.research.backtest",
-    "model": "quorum.strategies.model.define",
+    "history": "quorum.strategies.host.history",
+    "model": "quorum.strategies.host.models",
     "QuorumError": "quorum.schemas.errors",
 }
 """Public name to the module that defines it. The imports below repeat this for editors and type checkers."""
@@ -56,7 +57,8 @@ if TYPE_CHECKING:
     from quorum.research.run import Run as Run
     from quorum.research.table import Table as Table
     from quorum.schemas.errors import QuorumError as QuorumError
-    from quorum.strategies.model.define import model as model
+    from quorum.strategies.host.history import history as history
+    from quorum.strategies.host.models import model as model
 else:
     __all__ = list(_MODULES)
 

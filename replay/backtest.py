@@ -32,6 +32,7 @@ from quorum.schemas.events.market import DEPTH_IMBALANCE
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.host import Host
+from quorum.strategies.host.published import require_series
 
 if TYPE_CHECKING:
     from quorum.replay.warm_up import Past
@@ -122,7 +123,9 @@ class Backtest(Engine):
         reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
         names = (*self.desk.derived(Chart).series, *(reader.inputs.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
-        for frame in frames:
+        for n, frame in enumerate(frames):
+            if reader and not n:
+                require_series(reader.inputs.graph, reader.inputs.read, frame)
             if unquoted and QUOTE in frame.kind:
                 has_depth = frame.depth is not None and any(frame.depth)
                 unquoted = [name for name in unquoted if name == DEPTH_IMBALANCE and not has_depth]

@@ -1,27 +1,28 @@
 """Warms a replay's indicators on the prices before its start, and gives its voters the latest texts from then.
 
 A live book gets its history as a command, which must be signed, small, and safe after a gap. A replay continues at the
-very next row, so its indicators are set directly, and a rule keeps the bars that are still forming.
+very next row, so its indicators are set directly, and it keeps the bars that are still forming.
 """
 
 from __future__ import annotations
 
+from copy import copy
 from functools import cached_property
 from hashlib import sha256
 from itertools import compress
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.common.calendar import clocks
 from quorum.agents.common.frame import Floats
 from quorum.agents.consensus import chart
 from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk
+from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
 from quorum.agents.ingestion.texts import vet
-from quorum.agents.series.evaluate import Evaluate
-from quorum.agents.series.graph import Graph
-from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm
+from quorum.agents.series.warmup import SETTLED
 from quorum.agents.state.trading import Candle
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.archive.reader.corporate_actions import confirmed
@@ -33,7 +34,10 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.storage.replay_inputs import WarmUp
-from quorum.storage.warm_up_events import bar_tables
+from quorum.storage.warm_up_events import tables_of
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.inputs import Inputs
+from quorum.strategies.host.warm_up import learned
 
 TOOL_TEXTS_NS = 30 * NS_PER_DAY
 """How far before the start a voter with tools finds texts."""
@@ -49,6 +53,8 @@ class Past:
         whole = self._whole = self._open(from_ns)
         self._first: int = next((frame.observed_at.item(0) for frame in (whole.frames() if whole else ())), self._end)
         self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
+        self._closing: dict[int, BarTable] = {}
+        """By bar length: the bars that are forming at the start."""
         self._texts_since: dict[int, list[Event]] = {}
         self._wanted_from = self._end
 
@@ -80,24 +86,36 @@ class Past:
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
         for holding, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
             learn(desk, holding.market, _candles(bars, periods.bar_s))
+        self._continue_bars(desk)
         if wanted := desk.derived(Chart).bars_wanted:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
             for holding, bars in zip(desk.listed, tables, strict=False):
                 chart.learn(desk, holding, _candles(bars[-wanted:], periods.bar_s))
         needed = max(bars_needed(book), periods.ema_slow if book.asked else 0)
-        return all(each.market.bars >= needed for each in compress(desk.listed, self._members))
+        is_warm = (
+            self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, Host) and strategy.strategy else True
+        )
+        return is_warm and all(each.market.bars >= needed for each in compress(desk.listed, self._members))
 
-    def state_of(self, graph: Graph, evaluate: Evaluate) -> tuple[Floats, Floats]:
-        """Return the values and forming bars of a rule's or a model's graph at the start. Raises ArchiveError."""
-        needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
-        source, _ = self._latest(graph.timeframes[0], needed)
+    def _continue_bars(self, desk: Desk) -> None:
+        """Hand a desk the bars that ticks or shorter bars have begun before the start."""
+        for holding, past in zip(desk.listed, self._closing[desk.bar_s].desk.listed, strict=True):
+            if past.market.forming:
+                holding.market.forming, holding.market.source = copy(past.market.forming), past.market.source
+
+    def warm_inputs(self, inputs: Inputs) -> bool:
+        """Warm a strategy's indicators and history. Return whether the data sufficed. Raises ArchiveError."""
+        source, _ = self._latest(inputs.desk.bar_s, max(*inputs.bars_needed(), inputs.bars_of_history // SETTLED))
         frames = source.unsplit_frames(in_latest_shares=True) if source else ()
+        self._continue_bars(inputs.desk)
         try:
-            return advance(graph, evaluate, frames, self._actions, self._end)
+            inputs.restore(past := learned(inputs, frames, self._actions, self._end))
         except ValueError as error:
             raise ArchiveError(
                 f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
             ) from None
+        listed = (each for each in compress(inputs.desk.listed, self._members) if each.name in past.instruments)
+        return all(inputs.indicators.are_ready(inputs.read, each.index) for each in listed)
 
     @cached_property
     def _actions(self) -> list[ActionTaken]:
@@ -136,10 +154,12 @@ class Past:
         while (bar_s, count) not in self._found:
             start = max(self._first, self._end - length)
             source = self._open(start)
-            found = bar_tables(source.unsplit_frames(in_latest_shares=True), self._book, bar_s) if source else []
+            table = BarTable(replace(self._book, features=replace(self._book.features, bar_s=bar_s)))
+            found = tables_of(table, source.unsplit_frames(in_latest_shares=True)) if source else []
             is_enough = min(map(len, compress(found, self._members)), default=0) >= count
             if start == self._first or is_enough:
                 self._wanted_from = min(self._wanted_from, max(0, self._end - length) if is_enough else 0)
+                self._closing.setdefault(bar_s, table)
                 self._found[bar_s, count] = source, [bars[:, 1:].copy() for bars in found]
             length *= 2
         return self._found[bar_s, count]

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable
 from decimal import Decimal
 
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints, index_of
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, index_of
 from quorum.agents.common.money import ZERO, add, divide, floor_to_step, multiply, negative, plain, subtract, to_tick
 from quorum.agents.common.position import Position, change_position
-from quorum.agents.common.snapshot import NEVER
-from quorum.schemas.events.actions import DELISTINGS, ActionApplied, ActionTaken
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import OrderRequested
 
@@ -79,22 +78,6 @@ def book_action(position: Position, action: ActionApplied) -> Decimal:
 def splits_among(events: Iterable[object]) -> list[tuple[str, int, float]]:
     """Return the `Splits` among any events."""
     return [(e.key, e.occurred_at, e.per_share) for e in events if type(e) is ActionTaken and e.action == "split"]
-
-
-def delisting_times(actions: Iterable[ActionTaken | ActionApplied], instruments: tuple[str, ...]) -> Ints:
-    """Return when each instrument's last delisting was observed, in ns, or NEVER."""
-    found = {each.key: each.observed_at for each in actions if each.action in DELISTINGS}
-    return np.array([found.get(key, NEVER) for key in instruments], np.int64)
-
-
-def dividends_among(actions: Sequence[ActionTaken]) -> Iterator[tuple[str, int, float]]:
-    """Yield instrument, time and amount of each dividend, the latest first, per share from after all the splits."""
-    shares: dict[str, float] = {}
-    for each in reversed(actions):
-        if each.action == "split":
-            shares[each.key] = shares.get(each.key, 1.0) * each.per_share
-        elif each.action == "dividend":
-            yield each.key, each.observed_at, each.per_share / shares.get(each.key, 1.0)
 
 
 def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = False) -> Frame:

@@ -89,7 +89,7 @@ class Frame:
     (trade id, update id, or a bar's opening time in ns). The event's id is derived from it.
     values: float64[n, 6], see WIDTH.
     ids: for each row, the id if its producer assigned one, else empty; `()` if all ids are derived.
-    series: an archive's series by name, shared by its frames. Only `Graph.with_series` reads them, up to each bar.
+    series: an archive's series by name, shared by its frames. They are read only up to each bar.
     depth: see `Depths`; None stands for no depth in any row.
     columns: the numeric arrays above, in the order that the kernels expect. The scan relies on all being C-contiguous.
     """

@@ -1,10 +1,11 @@
-"""Which day, week or month a price belongs to, as a table that kernels read. Times are in s.
+"""Which day, week or month a price belongs to. Times are in s.
 
 A period is named by its first date, and ends with its last session. Without a calendar, days end at midnight UTC.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -12,7 +13,6 @@ import numpy as np
 
 from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendar_of, calendars, weekday_of
 from quorum.agents.common.frame import Ints
-from quorum.agents.common.kernels import inlined
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
@@ -72,7 +72,7 @@ def first_dates(dates: Ints, length_s: int) -> Ints:
         days = dates // DAY_S
         begins_week = (weekday_of(days) == SUNDAY) & ~np.isin(days - (SUNDAY - SATURDAY), days)  # as in Riyadh
         dates = dates + begins_week * DAY_S
-    return np.asarray(start_of.plain(dates, length_s))
+    return np.asarray(start_of(dates, length_s))
 
 
 def _table(calendar: Calendar, length_s: int) -> Ints:
@@ -82,27 +82,11 @@ def _table(calendar: Calendar, length_s: int) -> Ints:
     return np.stack([opens, closes, closes[last], dates, dates + DAY_S, dates[last] + DAY_S, starts], axis=1)
 
 
-def current_start(periods: Periods, k: int, now: int, length_s: int) -> int:
-    """Return the start of the `k`-th instrument's first period that has not ended."""
-    sessions = periods.sessions[rows_of.plain(periods, k)]
-    if len(sessions):
-        return int(sessions[_first_after.plain(sessions, BY_TIME + 1, now), START])
-    return int(start_of.plain(now, length_s))
-
-
-@inlined
 def start_of(at: Any, length_s: int) -> Any:  # noqa: ANN401
     """Round a time, or an array of times, down to a period of fixed length. Weeks begin on Monday."""
     return at - (at - (0 if length_s % WEEK_S else FIRST_MONDAY_S)) % length_s
 
 
-@inlined
-def rows_of(periods: Periods, k: int) -> slice:
-    """Return which sessions are those of the `k`-th instrument."""
-    return slice(periods.rows[k, 0], periods.rows[k, 1])
-
-
-@inlined
 def period_of(sessions: Ints, at: int, part_s: int, length_s: int) -> tuple[int, int]:
     """Return the start and the end of the period in which a part lies, or zeros if it lies in no session.
 
@@ -118,7 +102,6 @@ def period_of(sessions: Ints, at: int, part_s: int, length_s: int) -> tuple[int,
     return sessions[row, START], sessions[row, by + 2]
 
 
-@inlined
 def date_of(sessions: Ints, at: int, length_s: int) -> int:
     """Return the date of a bar of a whole period, which a feed may have timed by its local midnight or its close."""
     if len(sessions) == 0 or at % DAY_S == 0 or length_s > WEEK_S:
@@ -126,28 +109,5 @@ def date_of(sessions: Ints, at: int, length_s: int) -> int:
     return int(sessions[_first_after(sessions, BY_TIME + 2, at + length_s) - 1, START])
 
 
-@inlined
-def latest_start(sessions: Ints, at: int) -> int:
-    """Return the start of the last period that has begun at this time."""
-    return int(sessions[max(_first_after(sessions, START, at) - 1, 0), START])
-
-
-@inlined
-def close_of(sessions: Ints, start: int, length_s: int) -> int:
-    """Return the close of the period that begins within `length_s` from `start`; 0 if there is none."""
-    if len(sessions) == 0:
-        return start + length_s
-    row = _first_after(sessions, START, start - 1)
-    return int(sessions[row, BY_TIME + 2]) if sessions[row, START] < start + length_s else 0
-
-
-@inlined
 def _first_after(sessions: Ints, column: int, at: int) -> int:
-    lo, hi = 0, len(sessions) - 1
-    while lo < hi:
-        middle = (lo + hi) // 2
-        if sessions[middle, column] > at:
-            hi = middle
-        else:
-            lo = middle + 1
-    return lo
+    return bisect_right(sessions[:, column], at, hi=len(sessions) - 1)

@@ -116,15 +116,15 @@ def _rule_opinion(desk: Desk, holding: Holding) -> str:
 
 def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart | ValuePart | None:
     (cites, seen_at), kept = _last_event(holding), candles_of(desk, holding, source.bar_s)
-    forming = [kept.forming] if kept.forming and not source.graph else []
+    forming = [kept.forming] if kept.forming and source.indicator is None else []
     shown = [*kept.closed, *forming][-source.candles :]
     candles = np.array([(x.open, x.high, x.low, x.close, x.volume, x.start) for x in shown], np.float64)
     if not (seen_at and len(candles)):
         return None
-    if source.graph:
+    if source.indicator is not None:
         price, size = mask_factors(holding.market.price, candles[:, b.VOLUME].tolist())
-        masked = value_on(source.graph, candles * (price, price, price, price, size, 1.0))
-        value = value_on(source.graph, candles)
+        masked = value_on(source.indicator, candles * (price, price, price, price, size, 1.0), source.bar_s)
+        value = value_on(source.indicator, candles, source.bar_s)
         return ValuePart(cites=cites, observed_at=seen_at, slot=source.slot, value=value, masked=masked)
     first, high, low, close, volume, times = map(tuple, (candles.T + 0.0).tolist())
     return CandlesPart(

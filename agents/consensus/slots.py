@@ -11,14 +11,12 @@ from functools import lru_cache
 from math import isfinite
 from typing import NamedTuple
 
-import numpy as np
-
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.periods import MONTH_S, WEEK_S
-from quorum.agents.series import bars as b
+from quorum.agents.series.columns import column_of
 from quorum.agents.series.define import Constants, Series, seconds_of
-from quorum.agents.series.evaluate import SHOWN, Interpreter
-from quorum.agents.series.graph import Graph, place_of, table_graph
+from quorum.agents.series.graph import Graph, place_of
+from quorum.agents.series.streaming import Indicators
 from quorum.agents.series.warmup import SETTLED, bars_until_warm
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
@@ -38,7 +36,7 @@ class Source(NamedTuple):
     """Index of the instrument, if it is not the question's own."""
     bar_s: int
     candles: int
-    graph: Graph | None = None
+    indicator: Series | None = None
     series: str = ""
 
 
@@ -88,17 +86,18 @@ def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
         raise ValueError(
             "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
         )
-    graph = table_graph({text: series}, instruments[:1], bar_s)
-    if graph.series and len(graph.nodes[:-1]) == 1 and graph.series[0][1] is None:
-        return Source(text, index, bar_s, 0, series=graph.series[0][0])
-    if graph.series or graph.reads_texts or any(node.kind == "member" for node in graph.nodes):
+    graph = Graph(instruments[:1], bar_s)
+    read = graph.number(text, series, 0)
+    if len(graph.nodes) == 1 and [*graph.series.values()] == [None]:
+        return Source(text, index, bar_s, 0, series=graph.nodes[0].name)
+    if graph.reads("member", "tone", "published", "position") or graph.dividends:
         raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
-    needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
+    (needed,) = bars_until_warm(Indicators(graph), [read], [0.0], 0)
     reads_clock = any(type(each) is Constants for node in graph.nodes for each in node.arguments)
     day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
     if max(needed, day) > MOST_CANDLES:
         raise ValueError(f'it needs more than {MOST_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
-    return Source(text, index, bar_s, min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES), graph)
+    return Source(text, index, bar_s, min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES), series)
 
 
 def _chooses(value: object) -> bool:
@@ -106,9 +105,10 @@ def _chooses(value: object) -> bool:
     return isinstance(value, Series) and (value.definition in ("every", "of") or any(map(_chooses, value.arguments)))
 
 
-def value_on(graph: Graph, candles: Floats) -> float | None:
+def value_on(indicator: Series, candles: Floats, bar_s: int) -> float | None:
     """Return an indicator's value after some candles; None if it has none."""
-    bars = np.zeros((len(candles), b.WIDTH))
-    bars[:, : b.TIME + 1], bars[:, b.STEP] = candles, np.arange(len(candles))
-    results = Interpreter(graph)(bars, graph.initial())
-    return None if results.failure or not isfinite(value := results.table.item(-1, SHOWN)) else value + 0.0
+    try:
+        value = column_of(indicator, candles, bar_s).item(-1)
+    except (ArithmeticError, ValueError):
+        return None
+    return value + 0.0 if isfinite(value) else None

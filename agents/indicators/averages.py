@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from math import nan, sqrt
-from typing import Any, NamedTuple
+from math import sqrt
+from typing import Any
 
-from quorum.agents.common import indicators
-from quorum.agents.series.define import Bar, checked_period, close, formula, indicator, single, window
-
-_next_ema, _next_rma = indicators.next_ema.plain, indicators.next_rma.plain
+from quorum.agents.series.define import Bar, Series, checked_period, close, formula, indicator, window
 
 
 def mean_of(values: Sequence[float]) -> float:
@@ -31,36 +28,16 @@ def _mean(bar: Bar, last: float, values: Sequence[float]) -> float:
     return mean_of(values)
 
 
-class _Smoothed(NamedTuple):
-    value: float = nan
-    mean: float = 0.0
-    bars: float = 0.0
-
-
 @formula
 def ema(period: int = 20, of: Any = close) -> Any:
     """Exponential moving average, seeded with the mean of its first `period` values."""
-    return _ema(checked_period(period), single(of)).value
+    return Series("average", (of, checked_period(period), 2.0 / (period + 1.0)))
 
 
 @formula
 def rma(period: int = 14, of: Any = close) -> Any:
     """Wilder's moving average: an EMA in which the newest value weighs 1 / `period`."""
-    return _rma(checked_period(period), single(of)).value
-
-
-@indicator
-def _ema(bar: Bar, last: _Smoothed = _Smoothed(), period: int = 1, of: float = close) -> _Smoothed:
-    bars = last.bars + 1.0
-    mean = _next_ema(last.mean, of, bars, period)
-    return _Smoothed(mean if bars >= period else nan, mean, bars)
-
-
-@indicator
-def _rma(bar: Bar, last: _Smoothed = _Smoothed(), period: int = 1, of: float = close) -> _Smoothed:
-    bars = last.bars + 1.0
-    mean = _next_rma(last.mean, of, bars, period)
-    return _Smoothed(mean if bars >= period else nan, mean, bars)
+    return Series("average", (of, checked_period(period), 1.0 / period))
 
 
 @formula

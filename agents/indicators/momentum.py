@@ -6,14 +6,12 @@ from collections.abc import Sequence
 from math import nan
 from typing import Any, NamedTuple
 
-from quorum.agents.common import indicators
 from quorum.agents.indicators.averages import ema, sma
 from quorum.agents.indicators.basic import ROUNDING, change, highest, lowest, previous, ratio, typical_price
 from quorum.agents.series.define import Bar, checked_period, close, formula, indicator, single, window
 
 LAMBERT = 0.015
 """The constant of the commodity channel index."""
-_next_gain_and_loss, _rsi = indicators.next_gain_and_loss.plain, indicators.rsi.plain
 
 
 class _Strength(NamedTuple):
@@ -35,8 +33,10 @@ def _strength(bar: Bar, last: _Strength = _Strength(), period: int = 14, of: flo
     """One node instead of two `rma`: plain Python pays for each node on each bar."""
     _, before, gain, loss, bars = last
     if bars:
-        gain, loss = _next_gain_and_loss(gain, loss, of - before, bars, period)
-    return _Strength(_rsi(gain, loss) if bars >= period else nan, of, gain, loss, bars + 1.0)
+        change, weight = of - before, 1.0 / min(bars, period)
+        gain, loss = gain + (max(0.0, change) - gain) * weight, loss + (max(0.0, -change) - loss) * weight
+    value = 100.0 * (gain / (gain + loss)) if gain + loss > 0.0 else 50.0
+    return _Strength(value if bars >= period else nan, of, gain, loss, bars + 1.0)
 
 
 @formula

@@ -5,13 +5,10 @@ from __future__ import annotations
 from math import nan
 from typing import Any, NamedTuple
 
-from quorum.agents.common import indicators
 from quorum.agents.indicators.averages import ema, rma, sma
 from quorum.agents.indicators.basic import highest, lowest, positive, previous, typical_price
 from quorum.agents.indicators.statistics import stddev
 from quorum.agents.series.define import Bar, close, formula, indicator
-
-_extended_range = indicators.true_range.plain
 
 
 class _Bands(NamedTuple):
@@ -28,7 +25,7 @@ def true_range() -> Any:
 
 @indicator
 def _true_range(bar: Bar, last: float, before: float) -> float:
-    return _extended_range(bar.high, bar.low, before)
+    return max(bar.high, before) - min(bar.low, before)
 
 
 @formula

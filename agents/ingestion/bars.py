@@ -27,7 +27,7 @@ def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) ->
     in a session. Shorter bars between two sessions follow the clock.
     """
     if calendar is None or length_s >= DAY_S:
-        start, end = periods.period_of.plain(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
+        start, end = periods.period_of(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
         return int(start), int(end)
     session = int(calendar.closes.searchsorted(at * NS_PER_S, "right"))
     opens, closes = calendar.opens.item(session) // NS_PER_S, calendar.closes.item(session) // NS_PER_S
@@ -42,7 +42,7 @@ def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) ->
 @lru_cache(256)
 def date_of(calendar: Calendar, at: int, length_s: int) -> int:
     """Return the date of a bar of a day or more, which a feed may have timed by its local midnight or its close."""
-    return int(periods.date_of.plain(periods.periods_of((calendar,), length_s).sessions, at, length_s))
+    return int(periods.date_of(periods.periods_of((calendar,), length_s).sessions, at, length_s))
 
 
 def extend(

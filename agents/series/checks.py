@@ -53,7 +53,7 @@ class Halt(NamedTuple):
 
 @dataclass(frozen=True)
 class Check:
-    """A decorated function. It is no named tuple, whose `_replace` would let a file forge one."""
+    """A decorated function."""
 
     role: Literal["risk_check", "breaker"]
     function: Callable[..., object]

@@ -2,48 +2,75 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Sequence
 from functools import lru_cache
-from unicodedata import normalize
 
 import numpy as np
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
-from quorum.agents.series import bars as b
-from quorum.agents.series.define import Bar, Function
+from quorum.agents.common.periods import FIRST_MONDAY_S, MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
+from quorum.agents.series.define import Bar
+from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.zones import DAY_S
+from quorum.schemas.zones import DAY_S, HOUR_S
 
-FIELDS = Bar._fields[Bar._fields.index("month") :]
-TYPES = tuple(type(Bar._field_defaults[name]) for name in FIELDS)
-
-
-def may_read_dates(function: Function) -> bool:
-    """Return whether a function may need `FIELDS`. Quorum's indicators do not, nor does a pure file that names none."""
-    if source := function.__globals__.get("__source__"):
-        return re.search(rf"\b({'|'.join(FIELDS)})\b", normalize("NFKC", source)) is not None  # as Python reads names
-    return not function.__module__.startswith("quorum.agents.")
+DAYS_AT_ONCE = 512
+_Dates = tuple[int, int, float, bool, bool, int]
+"""Month, day, trading minutes, whether it is the last of its week and of its month, and days to the next session."""
 
 
-class Dates:
-    """Computes `FIELDS` for the bars of one book."""
+@lru_cache(64)
+def _dates_from(calendar: Calendar | None, first_day: int, length_s: int) -> list[_Dates]:
+    starts = (first_day + np.arange(DAYS_AT_ONCE)) * DAY_S
+    rows = date_fields(trading_days(calendar), starts, np.full(DAYS_AT_ONCE, length_s)).tolist()
+    return [(int(m), int(d), minutes, bool(week), bool(month), int(n)) for m, d, minutes, _, week, month, n in rows]
 
-    def __init__(self, calendars: Sequence[Calendar | None], timeframes: Sequence[int]) -> None:
-        """Take each instrument's calendar, and the bar lengths in s."""
-        self._calendars, self._lengths = list(dict.fromkeys(calendars)), np.array([*map(period_of_bars, timeframes)])
-        self._calendar_of = np.array([self._calendars.index(each) for each in calendars])
 
-    def __call__(self, bars: Floats) -> Floats:
-        """Return float64[bars, FIELDS]."""
-        at, k, timeframe = bars[:, (b.TIME, b.INSTRUMENT, b.TIMEFRAME)].T.astype(np.int64)
-        table = np.empty((len(bars), len(FIELDS)))
-        for n, calendar in enumerate(self._calendars):
-            rows = self._calendar_of[k] == n
-            table[rows] = date_fields(trading_days(calendar), at[rows], self._lengths[timeframe[rows]])
-        return table
+class BarMaker:
+    """Makes the bars of one instrument and one length."""
+
+    def __init__(self, index: int, calendar: Calendar | None, length_s: int) -> None:
+        self._index, self._calendar, self._is_long = index, calendar, length_s >= DAY_S
+        self._period_s = max(period_of_bars(length_s), DAY_S)
+        self._opens = self._closes = 0
+        self._dates: _Dates = 0, 0, 0.0, False, False, 0
+
+    def make(self, bar: Candle) -> Bar:
+        """Return a bar with its dates. Bars must come in order."""
+        start = bar.start
+        if start >= self._closes:
+            self._turn_to(start)
+        month, day, since_open, is_last_of_week, is_last_of_month, days_to_next = self._dates
+        to_close = 0.0
+        if not self._is_long and bar.end < self._closes:
+            since_open, to_close = (bar.end - self._opens) / 60.0, (self._closes - bar.end) / 60.0
+        fields = (
+            bar.open,
+            bar.high,
+            bar.low,
+            bar.close,
+            bar.volume,
+            float(start),
+            start % DAY_S / HOUR_S,
+            (start - FIRST_MONDAY_S) % WEEK_S // DAY_S,
+            self._index,
+            month,
+            day,
+            since_open,
+            to_close,
+            is_last_of_week,
+            is_last_of_month,
+            days_to_next,
+        )
+        return tuple.__new__(Bar, fields)  # `Bar(...)` takes three times as long
+
+    def _turn_to(self, start: int) -> None:
+        if not self._is_long:
+            dates, opens, closes, *_ = trading_days(self._calendar)
+            row = int(closes.searchsorted(start, "right"))
+            start, self._opens, self._closes = dates.item(row), opens.item(row), closes.item(row)
+        day = start // DAY_S
+        self._dates = _dates_from(self._calendar, day - day % DAYS_AT_ONCE, self._period_s)[day % DAYS_AT_ONCE]
 
 
 @lru_cache(32)
@@ -56,7 +83,7 @@ def trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
 
 
 def date_fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
-    """Return float64[bars, FIELDS] for bars with these starts and lengths, in s. `days` are the `trading_days`."""
+    """Return the fields of `Bar` from `month` on, for bars with these starts and lengths in s."""
     dates, opens, closes, weeks, months, numbers = days
     first = closes.searchsorted(at, "right")
     last, ends = first.copy(), at + length_s

@@ -10,13 +10,13 @@ import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import isfinite
-from typing import Any, Literal, NamedTuple, NoReturn, overload
+from typing import Any, Literal, NamedTuple, NoReturn, Self, overload
 
 from quorum.agents.common.periods import MONTH_S, WEEK_S
 
 LONG, FLAT, SHORT = 1.0, 0.0, -1.0
 REMOVE = -1e300
-"""As a `stop`, a `target` or a `trail_pct`: the position is to have none. No price is computed to be this."""
+"""As a `stop`, a `take_profit` or a `trail_pct`: the position is to have none. No price is computed to be this."""
 MAX_WINDOW = 5_000
 _SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": WEEK_S, "mo": MONTH_S}
 Function = Callable[..., Any]
@@ -53,13 +53,13 @@ class Bar(NamedTuple):
     """Calendar days from the bar's last trading day to the next one: 3 before an ordinary weekend."""
 
 
-class Want(NamedTuple):
-    """A position to hold, now or once a price is reached. A level that is left out stays where it is."""
+class Terms(NamedTuple):
+    """The fields of a `Want`."""
 
     position: float
     """From -1 (a full short position) to 1 (a full long one)."""
     stop: float | None = None
-    target: float | None = None
+    take_profit: float | None = None
     limit: float | None = None
     """Worst price at which to get there, by an entry or an exit. Without it, the order is a market order."""
     minutes: float | None = None
@@ -69,11 +69,27 @@ class Want(NamedTuple):
     bars: float | None = None
     """Number of the rule's bars after which an unfilled order lapses. Without it, the order stands."""
     stop_pct: float | None = None
-    """Distance of the stop from the position's average fill price, in percent. `target_pct` is that of the target."""
-    target_pct: float | None = None
+    """Distance of the stop from the position's average fill price, in percent."""
+    take_profit_pct: float | None = None
+    """Distance of the take-profit from the same price, in percent."""
     trail_pct: float | None = None
     """Distance at which the stop follows the price, in percent."""
     reason: str = ""
+
+
+class Want(Terms):
+    """A position to hold, now or once a price is reached. A level that is left out stays where it is.
+
+    `target` and `target_pct` are other names for `take_profit` and `take_profit_pct`.
+    """
+
+    __slots__ = ()
+
+    def __new__(cls, *values: Any, **terms: Any) -> Self:
+        """Take the `Terms`."""
+        if "target" in terms or "target_pct" in terms:
+            terms = {name.replace("target", "take_profit"): term for name, term in terms.items()}
+        return Terms.__new__(cls, *values, **terms)
 
 
 class Position(NamedTuple):
@@ -163,7 +179,9 @@ class Series:
 
     definition: (
         Definition
-        | Literal["column", "position", "window", "field", "every", "of", "across", "single", "score", "published"]
+        | Literal[
+            "column", "position", "window", "average", "field", "every", "of", "across", "single", "score", "published"
+        ]
     )
     arguments: tuple[Any, ...]
 
@@ -247,22 +265,7 @@ def column(name: str) -> Any:
 
 
 close = column("close")
-position: Any = Series("position", (column("minute"),))
-
-
-@indicator
-def valued(bar: Bar, last: Position = Position(), minute: float = 0.0, bar_minutes: float = 0.0) -> Position:
-    """Value a position, whose fields up to `opened` the book writes, at a bar's close.
-
-    Of a bar that began before the first fill, only the close counts towards the peak.
-    """
-    if not last.side:
-        return last
-    minutes = max(minute - last.opened, 0.0)
-    best = bar.close if minutes < bar_minutes else bar.high if last.side > 0.0 else bar.low
-    gain = last.side * (bar.close - last.entry) / abs(last.entry) if last.entry else 0.0
-    peak = best if last.side * (best - last.peak) > 0.0 else last.peak
-    return last._replace(minutes=minutes, profit_pct=100.0 * gain, peak=peak, bars=last.bars + 1.0)
+position: Any = Series("position", ("position",))
 
 
 def single(of: object) -> Series:

@@ -8,7 +8,7 @@ from quorum.agents.series.define import Bar, Series, close, indicator
 
 
 class Reinvested(NamedTuple):
-    """What one share has become by its dividends. `Graph.pay` writes all fields but the first."""
+    """What one share has become by its dividends. A strategy's host writes all fields but the first."""
 
     shares: float = 1.0
     due: float = 1.0
@@ -21,7 +21,7 @@ class Reinvested(NamedTuple):
 @indicator
 def reinvested(bar: Bar, last: Reinvested = Reinvested()) -> Reinvested:
     """Count a dividend from the first bar with a later price: not one that closes late, or repeats the last close."""
-    if bar.close == last.close and bar.volume in (0.0, last.volume):
+    if last.shares == last.due or (bar.close == last.close and bar.volume in (0.0, last.volume)):
         return last
     return last._replace(shares=last.due)
 

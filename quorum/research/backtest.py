@@ -13,6 +13,7 @@ from typing import Literal
 
 import msgspec
 
+from quorum.agents.series.define import Definition
 from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
@@ -40,7 +41,7 @@ def replay(
     bars: object = None,
     signal: object = None,
     series: Mapping[str, object] | None = None,
-    rule: Location | None = None,
+    rule: Location | Definition | None = None,
     params: Mapping[str, float] | None = None,
     archive: Location | None = None,
     start: str | date | None = None,
@@ -59,7 +60,7 @@ def replay(
         bars: A frame of pandas, polars or Arrow to replay in place of an archive. It is saved in runs/data-DIGEST.
         signal: The position to hold after each row of `bars`, from -1 to 1: a column, or its name.
         series: Numbers for the rule's `series`, by name: each like `signal`, or a frame with its own times.
-        rule: A Python file, relative to the working directory, or a rule of the library. Default: the book's.
+        rule: A function, a file relative to the working directory, or a rule of the library. Default: the book's.
         params: Values for the rule's parameters, which a book has under `strategy.with`.
         archive: Market data and texts: folder, file or s3://BUCKET/PREFIX. Default: the book's.
         start: A date or time; UTC unless it has a time zone.
@@ -105,7 +106,7 @@ def sweep(
     book: BookLike,
     vary: Mapping[str, Iterable[object]],
     *,
-    rule: Location | None = None,
+    rule: Location | Definition | None = None,
     params: Mapping[str, float] | None = None,
     archive: Location | None = None,
     start: str | date | None = None,
@@ -123,6 +124,7 @@ def sweep(
     """
     if workers < 1:
         raise BookError(f"workers cannot be {workers}; use 1 or more")
+    workers = 1 if isinstance(rule, Definition) else workers  # a function exists only in this process
     varied = _varied(vary)
     settings = settings_of(varied)
     data, path = changed_settings(book, rule, params, changes, archive)

@@ -9,11 +9,13 @@ from typing import Any
 
 import numpy as np
 
+from quorum.agents.series.define import Definition
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import read_settings
 from quorum.storage.book.universe import with_archive
+from quorum.strategies.host.loading import code_of
 
 Location = str | PathLike[str]
 BookLike = Location | Mapping[str, Any]
@@ -49,7 +51,7 @@ def changed_settings(
     return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), path.parent, archive), path
 
 
-def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:
+def without_votes(settings: dict[str, Any], rule: Code | str) -> dict[str, Any]:
     """Return a book's settings with this rule, without its voters and without the parameters of its own rule."""
     kept = {name: each for name, each in settings.items() if name not in VOTING}
     strategy = kept.get("strategy", {})
@@ -61,14 +63,11 @@ def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:
 
 def _with_rule(strategy: object, rule: object, folder: Path) -> object:
     """Return a book's `strategy` with this rule. Its `with` stays only if it was written for the same rule."""
-    if not isinstance(rule, str | PathLike):
-        raise BookError(
-            "rule must name a .py file or a rule of the library, because the log records the file's text;"
-            " in a notebook, start the rule's cell with %%writefile mine.py"
-        )
+    if not isinstance(rule, str | PathLike | Definition):
+        raise BookError("rule must be a function marked with @rule or @portfolio, a .py file, or a rule of the library")
     if not isinstance(strategy, dict):  # refused when the book is built
         return strategy
-    named = _located(fspath(rule), Path())
+    named = code_of(rule) if isinstance(rule, Definition) else _located(fspath(rule), Path())
     is_same = named == _located(str(strategy.get("rule")), folder)
     return {name: value for name, value in strategy.items() if is_same or name != "with"} | {"rule": named}
 

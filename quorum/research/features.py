@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from datetime import date
+from typing import get_type_hints
 
-import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.agents.series.loading import require_series
+from quorum.agents.series.define import Bar
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.environment import keys_restored
 from quorum.connectors.files.code import read_source
@@ -21,7 +21,7 @@ from quorum.research.table import Table
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.book.files import build_book
 from quorum.storage.rundir import BOOK
-from quorum.strategies.model.features import FeatureRows, complete
+from quorum.strategies.features import FeatureRows
 
 
 @keys_restored()
@@ -48,14 +48,10 @@ def features(
         case _:
             raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
-    sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code, may_compile=True)
-    made.values, made.forming = Past(sources.archive, built, sources.start_ns).state_of(made.graph, made.evaluate)
-    source, rows = open_archive(sources.archive, built, sources.start_ns, sources.end_ns), []
-    made.expect(source.corporate_actions())
-    for frame in source.frames():
-        require_series(made.graph, frame)
-        rows.append(complete(made.advance(frame)))
-    if not any(map(len, rows)):
+    sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code)
+    Past(sources.archive, built, sources.start_ns).warm_inputs(made.inputs)
+    rows = made.table(open_archive(sources.archive, built, sources.start_ns, sources.end_ns))
+    if not len(rows):
         raise ArchiveError(f"{sources.archive}: has too few bars for all features to get a value; use a longer period")
-    bar, named = made.columns(np.concatenate(rows))
-    return Table(pa.table(bar._asdict() | named))
+    kinds = get_type_hints(Bar) | dict.fromkeys(made.names, float)
+    return Table(pa.table({name: column.astype(kinds[name]) for name, column in zip(kinds, rows.T, strict=True)}))

@@ -9,7 +9,6 @@ from __future__ import annotations
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from dataclasses import replace
 from datetime import date
 from functools import cache
 from itertools import groupby, islice
@@ -22,12 +21,14 @@ from quorum.agents.common.actions import without_splits
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Frame, Ints
-from quorum.agents.common.periods import bar_periods
 from quorum.agents.indicators.expressions import series_of
+from quorum.agents.ingestion.bar_tables import BarTable
+from quorum.agents.ingestion.bars import extend
 from quorum.agents.series import bars as b
+from quorum.agents.series.columns import column_of
 from quorum.agents.series.define import seconds_of
-from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter
-from quorum.agents.series.graph import Graph, table_graph
+from quorum.agents.series.graph import Graph
+from quorum.agents.state.trading import Candle
 from quorum.agents.text.disguise import cleaned
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
@@ -69,7 +70,7 @@ class Known:
         self._ids = tuple(each.id for each in book.instruments)
         self._keys = set(by_text_key(self._ids))
         self._authority = Authority()
-        self._forming = np.zeros((len(self._ids), b.FORMING_WIDTH))
+        self._closing = BarTable(book)
         self._bars: list[list[tuple[Ints, Floats]]] = [[] for _ in self._ids]
         """By instrument, in pieces: when each closed bar became known, and its columns up to TIME."""
         self._splits: dict[tuple[str, int], tuple[str, int, float]] = {}
@@ -125,8 +126,7 @@ class Known:
             self._bars[k].append((np.minimum(ends, given.observed_at), bars * self._shares(k, given.observed_at)))
 
     def _add_frame(self, frame: Frame) -> None:
-        columns, book = without_splits(frame, self._splits.values()).columns, self._book
-        bars = b.from_events(columns, 0, len(frame), self._forming, book.features.bar_s, bar_periods(book))
+        bars = self._closing.add(without_splits(frame, self._splits.values()))
         for k in np.unique(bars[:, b.INSTRUMENT]):
             own = bars[bars[:, b.INSTRUMENT] == k]
             self._bars[int(k)].append((frame.observed_at[own[:, b.ROW].astype(np.int64)], own[:, : b.TIME + 1].copy()))
@@ -206,39 +206,30 @@ class Known:
         raise ToolError(f"`instrument` must be one of those with closed candles: {', '.join(known) or 'none yet'}")
 
     def _candles(self, query: tools.Candles, k: int, now: int, until: int) -> list[Json]:
-        is_indicator = isinstance(query, tools.Indicator)
-        graph = self._graph(query.name if isinstance(query, tools.Indicator) else "close", query.timeframe, k)
-        bar_s, every_s = graph.timeframes[0], graph.timeframes[-1]
-        times, kept = self._table(k)
-        most = (REACH_BARS if is_indicator else query.count + 2) * -(-every_s // bar_s)
-        rows = np.flatnonzero((times <= until) & (times >= now - self.reach_ns))[-most:]
-        bars = np.zeros((len(rows), b.WIDTH))
-        bars[:, : b.TIME + 1], bars[:, b.STEP] = kept[rows] / self._shares(k, now), np.arange(len(rows))
-        if every_s != bar_s and len(bars):
-            longer = b.resampled(bars, np.zeros((1, b.FORMING_WIDTH)), bar_s, every_s, 1, graph.periods[1])
-            bars = longer[longer[:, b.TIME] >= bars[0, b.TIME]]  # the first may lack its beginning
-        names, values = list(_PRICES), bars[:, : b.TIME]
-        if is_indicator and len(bars):
-            results = Interpreter(graph)(bars, graph.initial())
-            if results.failure:
-                raise ToolError(results.failure)
-            names, values, bars = ["value"], results.table[:, SHOWN:], bars[results.table[:, BAR].astype(np.int64)]
+        bar_s, (times, kept) = self._book.features.bar_s, self._table(k)
+        try:
+            every_s = seconds_of(query.timeframe) if query.timeframe else bar_s
+            Graph((), bar_s).timeframe(every_s)
+            most = (REACH_BARS if isinstance(query, tools.Indicator) else query.count + 2) * -(-every_s // bar_s)
+            bars = kept[(times <= until) & (times >= now - self.reach_ns)][-most:] / self._shares(k, now)
+            bars = bars if every_s == bar_s else self._longer(bars, k, every_s)
+            names, values = list(_PRICES), bars[:, : b.TIME]
+            if isinstance(query, tools.Indicator):
+                names, values = ["value"], column_of(series_of(query.name), bars, every_s)[:, None]
+        except (ArithmeticError, TypeError, ValueError) as error:
+            raise ToolError(str(error)) from None
         return [
             {"time": moment(int(at) * NS_PER_S), **dict(zip(names, map(_rounded, row), strict=True))}
             for at, row in zip(bars[-query.count :, b.TIME], values[-query.count :], strict=True)
         ]
 
-    def _graph(self, name: str, timeframe: str, k: int) -> Graph:
-        """Return the graph of an indicator for one instrument and timeframe."""
-        try:
-            every_s = seconds_of(timeframe) if timeframe else 0
-            graph = table_graph({name: series_of(name)}, [self._ids[k]], self._book.features.bar_s, every_s)
-        except (ArithmeticError, TypeError, ValueError) as error:
-            raise ToolError(str(error)) from None
-        is_mixed = len({node.timeframe for node in graph.nodes}) > 1
-        if is_mixed or graph.series or graph.reads_texts or graph.in_step or graph.position is not None:
-            raise ToolError("an indicator may read only the candles of one instrument and timeframe")
-        return replace(graph, calendars=(calendars(self._book)[k],))
+    def _longer(self, bars: Floats, k: int, every_s: int) -> Floats:
+        """Return the closed longer bars that these make, without a first one that lacks its beginning."""
+        bar_s, calendar, forming, closed = self._book.features.bar_s, calendars(self._book)[k], None, list[Candle]()
+        for *prices, start in bars.tolist():
+            forming = extend(forming, Candle(int(start), int(start) + bar_s, *prices), calendar, every_s, closed)
+        rows = [(x.open, x.high, x.low, x.close, x.volume, x.start) for x in closed if x.start >= bars[0, b.TIME]]
+        return np.array(rows).reshape(-1, b.TIME + 1)
 
     def _news(self, query: tools.News, instrument: str, now: int, until: int) -> list[Json]:
         others, words = self._keys - set(text_keys_of(instrument)), query.query.casefold().split()

@@ -30,7 +30,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     """
     history, interval_ns = History(book), book.features.bar_s * NS_PER_S
     needed = history.needed
-    gap = max(needed // 10, SHORT_GAP) if history.graph else needed  # a window would hide a longer gap
+    gap = max(needed // 10, SHORT_GAP) if book.strategy.code else needed  # a window would hide a longer gap
     first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span
     allowed = gap * interval_ns + (0 if book.periods_per_year >= ROUND_THE_CLOCK else CLOSED_NS)
     if now - last > allowed:

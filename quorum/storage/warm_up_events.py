@@ -8,23 +8,23 @@ from hashlib import sha256
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Frame
-from quorum.agents.common.periods import period_of_bars, periods_of
-from quorum.agents.desk import Desk
-from quorum.agents.series import bars as b
-from quorum.agents.series.warmup import SETTLED, bars_until_warm, learned
+from quorum.agents.common.periods import period_of_bars
+from quorum.agents.common.snapshot import pack
+from quorum.agents.consensus.chart import Chart, reading_in
+from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
-from quorum.agents.consensus.chart import reading_in
-from quorum.runtime import jit
+from quorum.agents.series import bars as b
+from quorum.agents.series.warmup import SETTLED
+from quorum.agents.settings import started
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, encode
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven, PastBar
-from quorum.schemas.fields import MAX_BARS, MAX_ITEMS
-from quorum.strategies.runtime import live
+from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.warm_up import learned
 
 MAX_CANDLES = 4_000
 """Most bars that fit into a record with all their fields."""
@@ -37,14 +37,9 @@ class History:
 
     def __init__(self, book: Book) -> None:
         """This runs the book's files, so it must be a book that the user named."""
-        from quorum.strategies.model.features import FeatureRows  # noqa: PLC0415 - loads the compiler
-
-        desk = Desk(book, live(book.code))
-        self._book, self._chart, model, rule = book, desk.voting.chart, model_of(book), desk.strategy.runner
-        self.graph = graph = (
-            rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None
-        )
-        """Indicators of the book's own rule or model, if it has one."""
+        desk = started(book)
+        self._book, self._chart, strategy = book, desk.derived(Chart), Host(desk).strategy
+        self._inputs = inputs = strategy.inputs if strategy else None
         self.needed = bars_needed(book)
         """Number of bars before the rule can decide."""
         shown = book.features.ema_slow if book.asked else 0  # questions show the book's averages
@@ -53,10 +48,9 @@ class History:
         most = MAX_CANDLES if self._has_candles else MAX_BARS
         self._sent = self.wanted = min(max(max(self.needed, shown) * SETTLED, self._chart.bars_wanted), most)
         """Number of bars to load."""
-        if graph:
-            until_warm = bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0)
-            self.needed = max(self.needed, int(until_warm.max()))
-            self.wanted = max(self.wanted, self.needed * SETTLED)
+        if inputs:
+            self.needed = max(self.needed, *inputs.bars_needed())
+            self.wanted = max(self.wanted, self.needed * SETTLED, inputs.bars_of_history)
 
     def events(
         self,
@@ -88,8 +82,9 @@ class History:
             for k, (instrument, bars) in enumerate(zip(book.instruments, found, strict=True))
             if len(bars)
         ]
-        if self.graph and events:
-            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames(), actions, now)
+        if self._inputs and events:
+            if len(series := pack(learned(self._inputs, frames(), actions, now))) > MAX_BLOB_BYTES:
+                raise ValueError("its `history()` is too long for one message; give it a number of bars")
             last = events[-1]
             room = (MAX_RECORD_BYTES - 50_000 - len(series) * 4 // 3) // max(len(encode(bar)) + 1 for bar in last.bars)
             digest = sha256(series).hexdigest()[:8]
@@ -113,13 +108,14 @@ def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
 
     The columns are number, open, high, low, close, volume and opening time in s.
     """
-    count, periods, rows = len(book.instruments), periods_of(calendars(book), bar_s), 0
-    forming, parts = np.zeros((count, b.FORMING_WIDTH)), [np.empty((0, 8))]
-    for frame in frames:
-        jit.expect(rows := rows + len(frame))
-        closed = b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods)
-        parts.append(closed[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))])
-    bars = np.concatenate(parts)
+    return tables_of(BarTable(replace(book, features=replace(book.features, bar_s=bar_s))), frames)
+
+
+def tables_of(table: BarTable, frames: Iterable[Frame]) -> list[Floats]:
+    """Like `bar_tables`. The bars that are still forming stay in `table`."""
+    count, bar_s = len(table.desk.listed), table.desk.bar_s
+    bars = np.concatenate([np.empty((0, b.ROW + 1)), *map(table.add, frames)])
+    bars = bars[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))]
     if period_of_bars(bar_s) == bar_s:  # two months can begin within 31 days
         bars[:, 1] -= bars[:, 1] % bar_s
     bars = bars[np.lexsort((bars[:, 1], bars[:, 0]))]

@@ -14,17 +14,16 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from select import select
 from tempfile import TemporaryDirectory, TemporaryFile
 from typing import IO, Literal, cast
 
 import msgspec
 
-from quorum.agents.series.evaluate import described
 from quorum.connectors.files.user_folders import cache_folder
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
+from quorum.strategies.host.errors import described
 
 if sys.platform != "win32":
     import resource
@@ -100,19 +99,12 @@ def _messages(pipe: int, until: float) -> Iterator[_Message]:
 
 
 @contextmanager
-def bounded(cpu_s: float, memory_bytes: int = 0) -> Iterator[None]:
-    """Raise ValueError inside the block after this much processor time, and end the process if the block goes on.
-
-    With `memory_bytes`, the block also gets a MemoryError if it takes that much more memory, on Linux.
-    """
+def bounded(cpu_s: float) -> Iterator[None]:
+    """Raise ValueError inside the block after this much processor time, and end the process if the block goes on."""
 
     def interrupt(*_: object) -> None:
         raise ValueError(TOO_SLOW)
 
-    limits, sizes = resource.getrlimit(resource.RLIMIT_AS), Path("/proc/self/statm")
-    if memory_bytes and limits[0] == resource.RLIM_INFINITY and sizes.exists():
-        used = int(sizes.read_bytes().split()[0]) * resource.getpagesize()
-        resource.setrlimit(resource.RLIMIT_AS, (used + memory_bytes, limits[1]))
     handler = signal.signal(signal.SIGVTALRM, interrupt)
     signal.setitimer(signal.ITIMER_VIRTUAL, cpu_s)
     signal.setitimer(signal.ITIMER_PROF, cpu_s + GRACE_CPU_S)
@@ -122,7 +114,6 @@ def bounded(cpu_s: float, memory_bytes: int = 0) -> Iterator[None]:
         signal.setitimer(signal.ITIMER_PROF, 0)
         signal.setitimer(signal.ITIMER_VIRTUAL, 0)
         signal.signal(signal.SIGVTALRM, handler)
-        resource.setrlimit(resource.RLIMIT_AS, limits)
 
 
 def limit(memory_bytes: int, file_bytes: int, cpu_s: int | None = None) -> None:

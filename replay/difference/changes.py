@@ -16,7 +16,6 @@ from msgspec import inspect
 
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import arguments_of, settings_of
-from quorum.agents.series.loading import rule_in
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.display.choices import one_of
@@ -28,6 +27,7 @@ from quorum.schemas.book.parse import Scalar, parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerAction
 from quorum.schemas.jsonschema import field_doc
+from quorum.strategies.host.loading import rule_in
 from quorum.strategies.library import library
 from quorum.strategies.runtime import live, require_trusted
 
@@ -189,7 +189,7 @@ def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> Ru
     about, series = ["A rule of your own."], None
     if rule.files is None:  # loading a @model would run its libraries
         require_trusted(rule)
-        defined = live().load(rule)
+        defined = live()(rule)
         found = rule_in(rule, defined)
         about = [" ".join(str(each).split()) for each in (defined.get("__doc__"), found.function.__doc__) if each]
         series = found()

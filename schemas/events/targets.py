@@ -93,6 +93,12 @@ class StrategyFailed(Event, frozen=True, kw_only=True):
     error: Note
 
 
+class StrategyWarned(Event, frozen=True, kw_only=True):
+    """The strategy's host has noticed something that an operator should know. The book raises an alert, and goes on."""
+
+    text: Note
+
+
 class CheckRequested(Event, frozen=True, kw_only=True):
     """An entry has passed the book's limits, and waits for the checks in its risk file. The key is the instrument."""
 

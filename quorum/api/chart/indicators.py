@@ -8,21 +8,15 @@ from __future__ import annotations
 import ast
 import asyncio
 from collections.abc import Iterator, Mapping
-from dataclasses import replace
 from typing import Any, NamedTuple
 
 import numpy as np
 
 from quorum.agents import indicators as ta
-from quorum.agents.common.actions import delisting_times, without_splits
-from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import Floats, Frame, Ints
-from quorum.agents.common.members import members_of
-from quorum.agents.series import bars as b
+from quorum.agents.common.actions import without_splits
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.series.define import Definition, Series
-from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter
-from quorum.agents.series.graph import table_graph, with_settings
-from quorum.agents.series.loading import rule_in
+from quorum.agents.series.graph import Graph, with_settings
 from quorum.display.formats import span
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
@@ -31,14 +25,16 @@ from quorum.runtime.thread_priority import give_way
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.actions import ActionApplied
-from quorum.strategies.compile import Compiled
-from quorum.strategies.load import definition_of, load
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.strategies.host.errors import described
+from quorum.strategies.host.inputs import Parameters
+from quorum.strategies.host.loading import load_file, rule_in
+from quorum.strategies.host.playback import Playback
 from quorum.strategies.runtime import require_trusted
 
 MAX_ZONES = 150
 """Most zones of one indicator in a chart."""
-LIVE_ROWS, RUN_ROWS = 200, 1_000_000
+LIVE_ROWS, RUN_ROWS = 200, 10_000
 """Number of market events that are evaluated at once. Between them, a live desk goes first."""
 MAX_LABEL = 24
 """Length of a formula beyond which an indicator goes by the name of its parameter."""
@@ -87,20 +83,14 @@ class Indicators:
         self._names, bar_s = tuple(each.id for each in self.book.instruments), self.book.features.bar_s
         (drawn, every_s), self._drawn, self._notes = drawn_for(self.book), dict[str, Drawn](), list[str]()
         for name, each in drawn.items():
-            try:
-                graph = table_graph(each.fields, self._names, bar_s, every_s)
-            except (TypeError, ValueError):  # it reads the position or dividends, or is no single number
-                graph = None
-            if graph and not graph.reads_texts and dict(graph.series).keys() <= timeline.market.series.keys():
+            if _follows_from_prices(each, Graph(self._names, bar_s), every_s, timeline):
                 self._drawn[name] = each
             else:
                 self._notes.append(f"`{name}` is not drawn, because it is no number that the prices alone give.")
         self._notes += [COLD] if self._drawn and timeline.began_warm else []
         columns = {f"{name} {key}": one for name, each in self._drawn.items() for key, one in each.fields.items()}
-        graph = table_graph({"": ta.close} | columns, self._names, bar_s, every_s)
-        self._graph = graph = replace(graph, calendars=calendars(self.book), members=members_of(self.book))
-        self._evaluate = Interpreter(graph) if is_live else Compiled(graph)
-        self._state, self._forming, self._every_s = graph.initial(), graph.nothing_forming(), every_s or bar_s
+        self._playback = Playback(self.book, Parameters({"": ta.close} | columns, every_s))
+        self._every_s = every_s or bar_s
         self._table = np.full((2 + len(columns), 1), np.nan)
         """By bar: its end in s, its close, and each series. The first column stands for the time before any bar."""
         self._table[0], self._seq, self._lock = -np.inf, 0, asyncio.Lock()
@@ -110,33 +100,34 @@ class Indicators:
         first, market = timeline.priced[0], timeline.market
         async with self._lock:
             if self._drawn and self.instrument in self._names:
-                read = self._names if self._graph.in_step else (self.instrument,)
+                read = self._names if self._playback.inputs.is_aligned else (self.instrument,)
                 frame, self._seq = market.frame_after(self._seq, self._names, read)
                 actions = [x for x in timeline.of(ActionApplied) if x.action == "split"]
                 splits = [(name, *each) for name in read for each in Shares.of(actions, name, 0).splits]
-                delisted_at = delisting_times(timeline.of(ActionApplied), frame.instruments)
+                ended = [_delisting(each) for each in timeline.of(ActionApplied) if each.action == "delisting"]
                 if len(frame):
-                    await asyncio.to_thread(
-                        self._advance, without_splits(frame, splits), delisted_at, first // NS_PER_S
-                    )
+                    await asyncio.to_thread(self._advance, without_splits(frame, splits), ended, first // NS_PER_S)
             chart.notes += self._notes
             if chart.candles.time_s and self._table.shape[1] > 1:
                 self._add_to(chart)
 
-    def _advance(self, frame: Frame, delisted_at: Ints, kept_from_s: int) -> None:
-        parts = [self._table[:, :1], self._table[:, self._table[0] >= kept_from_s]]
+    def _advance(self, frame: Frame, delistings: list[ActionTaken], kept_from_s: int) -> None:
+        playback, k = self._playback, self._names.index(self.instrument)
+        bars = playback.play(self._pieces(frame), delistings)
+        rows = ((bar.time + self._every_s, *playback.values(bar)) for bar in bars if bar.instrument == k)
+        try:
+            new = np.fromiter(rows, np.dtype((np.float64, len(self._table)))).T
+        except Exception as error:  # noqa: BLE001 - whatever a user's indicator raises
+            self._drawn, self._notes = {}, [f"The indicators failed: {described(error)}"]
+            return
+        parts = self._table[:, :1], self._table[:, self._table[0] >= kept_from_s], new
+        self._table = np.ascontiguousarray(np.hstack(parts))
+
+    def _pieces(self, frame: Frame) -> Iterator[Frame]:
         step = LIVE_ROWS if self._is_live else RUN_ROWS
         for lo in range(0, len(frame), step):
             give_way()
-            for bars, _ in self._graph.bars_in_time(frame.cut(lo, lo + step), self._forming, delisted_at):
-                results = self._evaluate(bars, self._state)
-                if results.failure:
-                    self._drawn, self._notes = {}, [f"The indicators failed: {results.failure}"]
-                    return
-                rows = results.table[:, BAR].astype(np.int64)
-                table = np.vstack([bars[rows, b.TIME] + self._every_s, results.table[:, SHOWN:].T])
-                parts.append(table[:, bars[rows, b.INSTRUMENT] == self._names.index(self.instrument)])
-        self._table = np.ascontiguousarray(np.hstack(parts))
+            yield frame.cut(lo, lo + step)
 
     def _add_to(self, chart: Chart) -> None:
         (ends, close, *columns), times, unit = self._table, np.array(chart.candles.time_s), chart.shares.unit
@@ -154,6 +145,22 @@ class Indicators:
                 shown = (values[lasts] / (unit if is_price else 1)).tolist()
                 label = f"{name} {field}".strip() if is_price else field
                 chart.lines.append(Line(label, "" if is_price else name, sorted(set(each.guides)), shown, *ranges))
+
+
+def _follows_from_prices(drawn: Drawn, graph: Graph, every_s: int, timeline: Timeline) -> bool:
+    """Return whether all fields are single numbers that need no more than the timeline's prices and series."""
+    try:
+        for name, series in drawn.fields.items():
+            graph.number(name, series, graph.timeframe(every_s))
+    except (TypeError, ValueError):
+        return False
+    has_series = graph.series.keys() <= timeline.market.series.keys()
+    return has_series and not (graph.reads("tone", "position") or graph.dividends)
+
+
+def _delisting(applied: ActionApplied) -> ActionTaken:
+    at = applied.observed_at
+    return ActionTaken(id=applied.cause, key=applied.key, occurred_at=at, observed_at=at, action="delisting")
 
 
 def _add_zones(chart: Chart, name: str, field: str, *columns: Floats) -> None:
@@ -192,14 +199,16 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
         periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
         return {f"ema({each})": Drawn({"": ta.ema(each)}) for each in periods}, 0
     if code.files is not None:
-        raise BookError("the file of a @model may do anything, so the server does not run it")
+        raise BookError("the file of a @model loads its libraries, so the server does not run it")
     require_trusted(code)
-    rule = rule_in(code, load(code))
+    rule = rule_in(code, load_file(code))
     given = dict(zip(rule.parameters, with_settings(rule(), book.strategy.settings).arguments, strict=True))
     drawn: dict[str, Drawn] = {}
     for name, value in given.items():
         for n, (label, each) in enumerate(_parts(value, name)):
-            own = each._replace(guides=() if n or _kind(value) == "crosses" else tuple(_guides(rule, name, given)))
+            own = each._replace(
+                guides=() if n or _kind(value) == "crosses" else tuple(_guides(code.source, rule, name, given))
+            )
             drawn[label] = own if own.guides else drawn.get(label, own)
     return drawn, rule.every_s
 
@@ -245,9 +254,10 @@ def _label(value: object) -> str:
     return f"{_kind(value).lstrip('_')}({', '.join(parts)})"
 
 
-def _guides(rule: Definition, name: str, given: Mapping[str, Any]) -> Iterator[float]:
+def _guides(source: str, rule: Definition, name: str, given: Mapping[str, Any]) -> Iterator[float]:
     """Yield the numbers and settings that the rule compares a parameter with, such as 30 in `strength < 30`."""
-    for node in ast.walk(definition_of(rule.function)):  # type: ignore[arg-type]
+    functions = (each for each in ast.parse(source).body if getattr(each, "name", "") == rule.name)
+    for node in (inner for each in functions for inner in ast.walk(each)):
         sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
         texts = list(map(ast.unparse, sides))
         signs = (1,) if name in texts else (1, -1) if f"abs({name})" in texts else ()

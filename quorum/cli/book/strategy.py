@@ -47,14 +47,13 @@ def list_() -> None:
     from quorum.agents import indicators
     from quorum.agents.series.define import Definition
     from quorum.agents.series.graph import settings_of
-    from quorum.agents.series.loading import rule_in
+    from quorum.strategies.host.loading import load_file, rule_in
     from quorum.strategies.library import library
-    from quorum.strategies.load import load
 
     lines = ["Rules. Name one in a book, or copy it with `quorum new FILE.py --rule NAME`.", ""]
     for name, code in library().items():
-        settings = ", ".join(f"{path}: {x:g}" for path, x in settings_of(rule_in(code, load(code))()).items())
-        lines += [f"  {name}{f'  with: {{{settings}}}' if settings else ''}", _summary(load(code)["__doc__"])]
+        settings = ", ".join(f"{path}: {x:g}" for path, x in settings_of(rule_in(code, load_file(code))()).items())
+        lines += [f"  {name}{f'  with: {{{settings}}}' if settings else ''}", _summary(load_file(code)["__doc__"])]
     offered = {name: getattr(indicators, name) for name in indicators.__all__}
     lines += ["", "Indicators. Import them from quorum.indicators; docs/indicators.md defines them.", ""]
     for name, each in offered.items():
@@ -81,14 +80,14 @@ def check(
     events: Annotated[int, typer.Option(min=1, help="Use at most this many market events.")] = 200_000,
     within_s: Annotated[float, typer.Option("--within", min=1.0, max=86_400.0, help="Seconds to allow.")] = 600.0,
 ) -> None:
-    """Check that a rule is pure, cannot see the future, and decides the same however it is run.
+    """Check that a strategy cannot see the future, and gives the same answers however it is run.
 
-    The rule is replayed whole, one event at a time, compiled, and with truncated and altered futures. No model is
-    asked. A strategy file alone is tried on three synthetic weeks of BTC and ETH. Exits 2 if the file cannot be loaded,
-    or takes too much time or memory, and 1 if it fails on the data.
+    It is replayed twice, then with restarts, and with truncated and altered futures. No voter is asked. A strategy
+    file alone is tried on three synthetic weeks of BTC and ETH. Exits 2 if the file cannot be loaded, or takes too much
+    time or memory, and 1 if it fails on the data.
 
-    The file runs in a process without your environment variables. A @model is ordinary Python, and can still open your
-    files: read it first. It is asked for the same rows in different batches and alone, and must answer the same.
+    The file runs in a process without your environment variables. It is ordinary Python, and can still open your
+    files: read it first.
 
     Example: quorum strategy check rsi.yaml
     """
@@ -96,7 +95,6 @@ def check(
 
     from quorum.replay.rule_check import check_book, first_events
     from quorum.replay.synthetic import Scenario, write_archive
-    from quorum.schemas.book.model import model_of
     from quorum.storage.book.files import admit_book, archive_of, read_settings
     from quorum.strategies.confined_process import confined
 
@@ -116,8 +114,8 @@ def check(
         place = Path(folder) if is_alone else archive_of(book, file, archive)
         market, texts = first_events(book, place, events)
     heading = f"{code} on {'a synthetic market' if is_alone else place}\n"
-    if model_of(book):  # said here, because the model could suppress what its own process says
-        heading += f"  {'purity':<13} not checked: a @model is ordinary Python, and may do whatever you may\n"
+    # Said here, because the file could suppress what its own process says.
+    heading += f"  {'safety':<13} not checked: a strategy is ordinary Python, and may do whatever you may\n"
     files = " or ".join(dict.fromkeys(each.file for each in (code, book.risk.code) if each))
     for line in confined(partial(check_book, book, code, market, texts), files, within_s):
         say(f"{heading}  {line}")

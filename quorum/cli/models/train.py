@@ -332,15 +332,14 @@ def boost(
     from quorum.research.learning.boost.folder import RULE, save, untrained_rule
     from quorum.schemas.base import NS_PER_S
     from quorum.storage.book.files import archive_of, build_book, read_settings
-    from quorum.strategies.model.features import FeatureRows
+    from quorum.strategies.features import FeatureRows
 
     untrained, (start_ns, end_ns) = untrained_rule(out), parse_span(start, end)
     settings = read_settings(book, overrides, archive)
     plain = build_book(without_votes(settings, untrained), book)
     source = archive_of(plain, book, archive)
-    data, features = open_archive(source, plain, start_ns, end_ns), FeatureRows(plain, untrained, may_compile=True)
-    features.expect(data.corporate_actions())
-    examples = train.examples_of(features, data.frames(), horizon)
+    data, features = open_archive(source, plain, start_ns, end_ns), FeatureRows(plain, untrained)
+    examples = train.examples_of(features, data, horizon)
     with Bar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))
     with claiming([] if any(out.glob("*.py")) else [out]):

@@ -8,9 +8,10 @@ from __future__ import annotations
 import msgspec
 import numpy as np
 
-from quorum.agents.common.bars import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES, LATE_BAR_S
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Ints
 from quorum.agents.common.periods import BY_DATE, BY_TIME, FIRST_MONDAY_S, START, WEEK_S, bar_periods
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_SHORTER_BARS, FROM_TRADES
 from quorum.reports.measures.instrument_rows import ByInstrument, run_starts
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book

@@ -134,10 +134,10 @@ class Shortcut:
 def _average(run: Backtest, parameter: str) -> Average:
     """Return one of the rule's two averages as the warm-up has left it."""
     inputs = cast("StrategyHost", cast("Host", run.strategy).strategy).inputs
-    indicators = inputs.indicators
-    ema = indicators.nodes[cast("Input", inputs.arguments[parameter]).node].arguments[0]
-    state = indicators.values[indicators.slot(ema, 0)]
-    return float(indicators.nodes[ema.node].arguments[0]), float(state.bars), float(state.mean)
+    indicators, ema = inputs.indicators, cast("Input", inputs.arguments[parameter])
+    seed, _, period, _ = indicators.nodes[ema.node].arguments
+    (mean, bars), value = (indicators.values[indicators.slot(each, 0)] for each in (seed, ema))
+    return float(period), bars, mean if bars < period else value
 
 
 def _are_bars(frame: Frame, bar_ns: int) -> bool:

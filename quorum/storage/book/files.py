@@ -32,6 +32,8 @@ from quorum.storage.book.read_errors import reading
 from quorum.storage.book.universe import with_archive, with_universe, without_places
 from quorum.strategies.library import library
 
+BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
+"""Values of `strategy.rule` that stand for no file."""
 MAX_FOLDER_CHARS = 120
 ReadCode = Callable[[Path], Code]
 
@@ -150,7 +152,7 @@ def _load_files(data: dict[str, Any], path: Path, read: ReadCode) -> dict[str, A
     if isinstance(documents, dict) and isinstance(documents.get("library"), str):
         documents["library"] = str((path.parent / documents["library"]).absolute())
     strategy = data.get("strategy")
-    if isinstance(strategy, dict) and strategy.get("rule", "none") not in ("ema_cross", "none", "portfolio_vote"):
+    if isinstance(strategy, dict) and strategy.get("rule", "none") not in BUILT_IN:
         strategy["rule"] = _rule_named(strategy["rule"], path, read)
     risk = data.get("risk")
     if isinstance(risk, dict) and risk.get("code") is not None:

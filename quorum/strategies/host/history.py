@@ -72,23 +72,32 @@ class History:
         if self._most and len(self) > self._most:
             self._start += 1
 
+    def saved(self) -> bytes:
+        """Return the bars as the bytes of their floats."""
+        return self._table[:, self._start : self._end].tobytes()
+
+    def restore(self, saved: bytes) -> None:
+        """Replace the bars by the latest of those `saved`."""
+        self._table = np.frombuffer(saved).reshape(len(COLUMNS), -1)[:, -(self._most or 0) :]
+        self._start, self._end = 0, self._table.shape[1]
+
 
 class Histories(dict[str, History]):
     """The histories of the instruments that have had a bar, by symbol."""
 
     def __init__(self, bars: int | None) -> None:
         super().__init__()
-        self._most = bars
+        self.most = bars
 
     def frame(self, column: str = "close") -> Any:
         """Return a pandas data frame with one column per symbol, in alphabetical order. A missing bar is NaN."""
         pd = import_module("pandas")  # it is the strategy's dependency, not ours
         table = pd.DataFrame({name: pd.Series(each.column(column), each.time) for name, each in sorted(self.items())})
         table.index = pd.to_datetime(table.index, unit="s", utc=True)
-        return table.tail(self._most or len(table))
+        return table.tail(self.most or len(table))
 
-    def append(self, symbol: str, bar: Bar) -> None:
-        """Add an instrument's bar."""
+    def of(self, symbol: str) -> History:
+        """Return an instrument's history, which is begun if there is none."""
         if symbol not in self:
-            self[symbol] = History(self._most, self)
-        self[symbol].append(bar)
+            self[symbol] = History(self.most, self)
+        return self[symbol]

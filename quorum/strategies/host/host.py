@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import chain
 
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.desk import Desk
+from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.series.define import Definition
 from quorum.schemas.base import Event
+from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.loading import Load, load_file, load_strategy
 from quorum.strategies.host.moments import Closed
-from quorum.strategies.host.risk_file import RiskFile
-from quorum.strategies.host.strategy import Journal, StrategyHost
+from quorum.strategies.host.risk_file import RiskFile, Watched
+from quorum.strategies.host.strategy import Journal, SavedStrategy, StrategyHost
 
 
 class Host:
@@ -20,10 +23,13 @@ class Host:
     def __init__(self, desk: Desk, load: Load = load_file, strategy: Definition | None = None) -> None:
         """Run the book's files. `strategy` takes the place of the one that the book names.
 
-        Raises BookError if a file does not fit the book, and whatever `load` or the file itself raises.
+        Raises BookError if a file may not run, fails to load, or does not fit the book.
         """
         strategy, code = strategy or load_strategy(desk.book, load), desk.book.risk.code
-        self.strategy = StrategyHost(desk, strategy) if strategy else None
+        self._desk, self._load, own = desk, load, desk.book.strategy.code
+        self._file = own.file if own else strategy.name if strategy else ""
+        with as_book_error(self._file):
+            self.strategy = StrategyHost(desk, strategy, self._file) if strategy else None
         self.risk_file = RiskFile(desk, code, load(code)) if code else None
         self.due = NEVER
         """When `answer` must be called, even if no bar has closed."""
@@ -32,18 +38,50 @@ class Host:
         """Take the bars of a moment once the desk has seen them all, and pass the strategy's targets to `journal`."""
         if strategy := self.strategy:
             strategy.answer(closed, now, journal)
-            self.due = strategy.moments.due
+            self.due = strategy.inputs.moments.due
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Iterable[Event]:
         """Take a journal entry other than market data, and the desk's events. Return the inputs to journal next."""
-        if self.strategy:
-            self.strategy.follow(entry, events)
-        return self.risk_file.follow(entry, events) if self.risk_file else ()
+        warnings = self.strategy.follow(entry, events) if self.strategy else ()
+        return chain(warnings, self.risk_file.follow(entry, events)) if self.risk_file else warnings
+
+    @property
+    def series(self) -> tuple[str, ...]:
+        """The names of the published series that the strategy reads."""
+        return tuple(self.strategy.inputs.graph.series) if self.strategy else ()
+
+    def bars_needed(self) -> dict[str, int]:
+        """Return about how many bars each member of the universe needs until the strategy's indicators have values."""
+        members = [
+            each for each in self._desk.listed if each.instrument.is_member(self._desk.now) and not is_delisted(each)
+        ]
+        inputs = self.strategy.inputs if self.strategy else None
+        if inputs is None or all(inputs.indicators.are_ready(inputs.read, each.index) for each in members):
+            return {each.name: 0 for each in members}
+        needed = inputs.bars_needed()
+        return {each.name: needed[each.index] for each in members}
 
     def snapshot(self) -> bytes:
-        """Encode the state."""
-        raise NotImplementedError
+        """Encode the state. Raises BookError if the strategy declares one that cannot be pickled."""
+        return pack((self.strategy and self.strategy.saved(), self.risk_file and self.risk_file.state))
 
     def restore(self, data: bytes) -> None:
-        """Continue from a snapshot."""
-        raise NotImplementedError
+        """Continue from a snapshot under the same settings, once the desk is restored. Raises BookError."""
+        with as_book_error(self._file):
+            strategy, watched = unpack(data, tuple[SavedStrategy | None, Watched | None])
+            if self.strategy and strategy:
+                self.strategy.restore(strategy)
+                self.due = self.strategy.inputs.moments.due
+        if self.risk_file and watched:
+            self.risk_file.state = watched
+
+    def continued(self, desk: Desk) -> Host:
+        """Return the host of the desk that has replaced this one's, with what still applies. Raises BookError."""
+        host = Host(desk, self._load)
+        if host.strategy and self.strategy:
+            with as_book_error(host._file):
+                host.strategy.continue_from(self.strategy)
+            host.due = host.strategy.inputs.moments.due
+        if host.risk_file and self.risk_file:
+            host.risk_file.continue_from(self.risk_file)
+        return host

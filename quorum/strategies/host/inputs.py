@@ -6,80 +6,111 @@ A strategy sees prices per share as of its start, so a split makes no jump in an
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import localcontext
-from math import nan
-from typing import Any
+from typing import NamedTuple
+
+from msgspec import Struct
 
 from quorum.agents.common.money import CONTEXT
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import tone
-from quorum.agents.series.define import Bar, Definition, Position, Series, across, valued
-from quorum.agents.series.dividends import Reinvested, reinvested
-from quorum.agents.series.graph import ALL, OWN, Builder, Input, with_settings
-from quorum.agents.series.quoted import QUOTED, of_quote
+from quorum.agents.series.dates import BarMaker
+from quorum.agents.series.define import Bar, Definition, Position, Series, across
+from quorum.agents.series.dividends import Reinvested
+from quorum.agents.series.graph import ALL, OWN, Graph, Input, with_settings
+from quorum.agents.series.streaming import Bars, Indicators
+from quorum.agents.series.warmup import bars_until_warm
 from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
-from quorum.schemas.events.actions import ActionApplied
-from quorum.strategies.host.bar_dates import BarMaker
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.strategies.host.history import Histories, history
-from quorum.strategies.host.indicators import Indicators
-from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.moments import Closed, Moments, Waiting
+from quorum.strategies.host.published import Published
 
-Bars = list[tuple[int, int, Bar]]
-"""Bars that close together, each after its timeframe and its instrument's index."""
+
+class Parameters(NamedTuple):
+    """What a strategy asks for, by name, and the length of its bars in s if that is not the book's."""
+
+    values: Mapping[str, object]
+    every_s: int = 0
+    role: str = "rule"
+
+    @classmethod
+    def of(cls, strategy: Definition, book: Book) -> Parameters:
+        """Return a strategy's parameters with the book's settings. Raises TypeError or ValueError."""
+        if strategy.role == "rule" and strategy.defaults.get("last", 0) != 0:
+            raise TypeError("`last` is the last wanted position; keep state in a parameter of its own: `state=State()`")
+        values = with_settings(strategy(), book.strategy.settings).arguments
+        return cls(dict(zip(strategy.parameters, values, strict=True)), strategy.every_s, strategy.role)
+
+
+class Learned(Struct, array_like=True):
+    """What the inputs remember of one instrument. It consists of numbers, so it is safe to read from anywhere."""
+
+    values: dict[str, bytes]
+    published: dict[str, tuple[int, float]]
+    shares: float
+    is_member: bool = True
+    last: Candle | None = None
+    forming: dict[int, Candle | None] = {}
+    """The longer bars, by their length in s. So is `history`."""
+    history: dict[int, bytes] = {}
+
+
+class SavedInputs(Struct):
+    """The state of `Inputs`."""
+
+    bar_s: int
+    instruments: dict[str, Learned]
+    waiting: Waiting
+    dividends: list[tuple[str, float]]
 
 
 class Inputs:
-    """The inputs of one strategy in one book."""
+    """The inputs of one strategy in one book. Pass each of the `periods` through `rounds` and `update`."""
 
-    def __init__(self, desk: Desk, strategy: Definition) -> None:
+    def __init__(self, desk: Desk, parameters: Parameters) -> None:
         """Raise TypeError or ValueError if the parameters do not fit the book, or what a formula raises."""
-        self._desk, names = desk, list(desk.holdings)
+        self.desk, self.parameters, names = desk, parameters, desk.instruments
         bases = Counter(map(base_of, names))
         self.symbols = [base_of(name) if bases[base_of(name)] == 1 else name for name in names]
-        self.graph = graph = Builder(names, desk.bar_s)
-        self.timeframe = graph.timeframe(strategy.every_s)
+        self.graph = graph = Graph(names, desk.bar_s)
+        self.timeframe = graph.timeframe(parameters.every_s)
         """That of the bars on which the strategy answers."""
-        given = zip(strategy.parameters, with_settings(strategy(), desk.book.strategy.settings).arguments, strict=True)
-        self.arguments = {name: self._argument(strategy, name, value) for name, value in given}
-        self.indicators = Indicators(
-            graph.nodes, len(graph.timeframes), sorted(range(len(names)), key=names.__getitem__)
-        )
-        self._tones = [
-            (n, x) for n, x in enumerate(graph.nodes) if x.kind == "column" and x.name in ("texts", "sentiment")
-        ]
-        self._rows_read = dict.fromkeys(graph.series, 0)
-        """Of each series in an archive."""
+        self.arguments = {name: self._argument(name, value) for name, value in parameters.values.items()}
+        self.read = [each for each in self.arguments.values() if type(each) is Input]
+        self.histories = [each for each in self.arguments.values() if isinstance(each, Histories)]
+        if parameters.role != "rule" and graph.reads("position"):
+            raise TypeError("only a @rule can read `position`")
+
+        is_portfolio = parameters.role == "portfolio"
+        compared = [each for each in self.read if not is_portfolio or graph.nodes[each.node].kind == "window"]
+        compared += [each for node in graph.nodes for each in node.inputs]
+        self.is_aligned = any(each.instrument != OWN for each in compared)
+        """Whether series of several instruments are compared. A missing bar then repeats the last close."""
+        self._given = [(Input(n), x) for n, x in enumerate(graph.nodes) if x.kind in ("tone", "published", "position")]
+        self._makers = [[BarMaker(x.index, x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
+        self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
+
+        self.indicators, self.published = Indicators(graph), Published(desk, graph.series)
+        self.moments = Moments(desk, compares=is_portfolio or self.is_aligned)
         self.shares = [1.0] * len(names)
         """By instrument, how many shares one has become."""
-        self.histories = [each for each in self.arguments.values() if isinstance(each, Histories)]
-
-        read = [each for each in self.arguments.values() if type(each) is Input]
-        if strategy.role == "portfolio":
-            read = [each for each in read if graph.nodes[each.node].kind == "window"]
-        read += [each for node in graph.nodes for each in node.arguments if type(each) is Input]
-        self.is_aligned = any(each.instrument != OWN for each in read)
-        """Whether series of several instruments are compared. A missing bar then repeats the last close."""
-        self._makers = [[BarMaker(x.index, x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
-        self._forming: dict[tuple[int, int], Candle | None] = {}
         self._last: list[Candle | None] = [None] * len(names)
-        self._published: dict[tuple[str, int], tuple[int, float]] = {}
-        """By series and instrument: the time that its value is about, and that value."""
-        self._series = [(n, x) for n, x in enumerate(graph.nodes) if x.kind == "column" and x.name in graph.series]
-        self._position, self._dividends = (
-            next((Input(n) for n, node in enumerate(graph.nodes) if node.function is each.function), None)
-            for each in (valued, reinvested)
-        )
-        self._follows_members = desk.book.has_members
+        self._forming: list[dict[int, Candle | None]] = [{} for _ in names]
+        self._dividends: list[tuple[str, float]] = []
+        """Instrument and amount of those that have come after a bar which is still waiting."""
 
-    def _argument(self, strategy: Definition, name: str, value: object) -> object:
+    def _argument(self, name: str, value: object) -> object:
         if isinstance(value, history):
             return Histories(value.bars)
         if not isinstance(value, Series | Definition):
             return value
-        if strategy.role == "rule":
+        if self.parameters.role != "portfolio":
             return self.graph.argument(name, value, self.timeframe)
         inner = value.arguments[0] if isinstance(value, Series) and value.definition is across else value
         found = self.graph.argument(name, inner, 0)
@@ -87,118 +118,183 @@ class Inputs:
             raise TypeError(f'`{name}` must choose its instruments once: `across(roc(20))` or `roc(20).of("SPY")`')
         return found if inner is value else found._replace(instrument=ALL)
 
+    def bars_needed(self) -> list[int]:
+        """Return about how many of the book's bars must close until all series have values, by instrument."""
+        closes = [bar.close if bar else 0.0 for bar in self._last]
+        return bars_until_warm(self.indicators, self.read, closes, self.desk.now // NS_PER_S)
+
+    @property
+    def bars_of_history(self) -> int:
+        """How many of the book's bars fill the longest `history` that has a length."""
+        bars = max([each.most or 0 for each in self.histories], default=0)
+        return bars * self.graph.timeframes[self.timeframe] // self.desk.bar_s
+
     # Bars
 
-    def rounds(self, closed: Closed) -> list[Bars]:
+    def periods(self, closed: Closed, now: int) -> Iterator[Closed]:
+        """Take the bars of a moment, or none at `moments.due`. Yield those of each period that is complete."""
+        for period in self.moments.complete(closed, now):
+            yield period
+            while self._dividends:
+                self._reinvest(*self._dividends.pop(0))
+
+    def rounds(self, closed: Closed) -> Sequence[Bars]:
         """Return the bars of all timeframes that close with those of a period.
 
         A longer bar whose last part is missing is noticed only now. It gets a round of its own, before the others.
         """
-        if self._follows_members:
-            self._note_members(closed[0][1].start * NS_PER_S)
+        if self._follows_members or self.is_aligned:
+            closed = self._of_universe(closed)
         overdue: Bars = []
         bars: Bars = []
-        for holding, bar in self._with_missing(closed) if self.is_aligned else closed:
+        for holding, bar in closed:
             k = holding.index
-            seen = self._last[k] = bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
+            last, seen = self._last[k], bar if self.shares[k] == 1.0 else bar.of_shares(self.shares[k])
+            if last and seen.start <= last.start:  # history has brought it, or it is so late that it was filled in
+                self._last[k] = seen if seen.start == last.start else last
+                continue
+            self._last[k] = seen
             bars.append((0, k, self._makers[0][k].make(seen)))
             if len(self._makers) > 1:
                 self._extend_longer(holding, seen, overdue, bars)
-        return [overdue, bars] if overdue else [bars]
+        return (overdue, bars) if overdue else (bars,) if bars else ()
 
-    def _note_members(self, at: int) -> None:
-        self.indicators.is_member[:] = [x.instrument.is_member(at) and not is_delisted(x) for x in self._desk.listed]
-
-    def _with_missing(self, closed: Closed) -> Closed:
-        period, bars = closed[0][1], dict(closed)
-        for holding, last in zip(self._desk.listed, self._last, strict=True):
-            if last and holding not in bars and last.end <= period.start:
-                price = last.close / self.shares[holding.index]
+    def _of_universe(self, closed: Closed) -> Closed:
+        """Note who is a member. If series are aligned, fill in the bars of members and of those that have just left."""
+        period, bars, is_member = closed[0][1], dict(closed), self.indicators.is_member
+        for k, (holding, last) in enumerate(zip(self.desk.listed, self._last, strict=True)):
+            was_member = is_member[k]
+            if self._follows_members:
+                is_member[k] = holding.instrument.is_member(period.start * NS_PER_S) and not is_delisted(holding)
+            is_missing = self.is_aligned and holding not in bars and (was_member or is_member[k])
+            if is_missing and last and last.end <= period.start:
+                price = last.close / self.shares[k]
                 bars[holding] = Candle(period.start, period.end, price, price, price, price, 0.0)
         return list(bars.items())
 
     def _extend_longer(self, holding: Holding, part: Candle, overdue: Bars, bars: Bars) -> None:
+        k, forming = holding.index, self._forming[holding.index]
         for timeframe, length_s in enumerate(self.graph.timeframes[1:], 1):
-            key, longer = (timeframe, holding.index), list[Candle]()
-            self._forming[key] = extend(self._forming.get(key), part, holding.calendar, length_s, longer)
+            longer: list[Candle] = []
+            forming[length_s] = extend(forming.get(length_s), part, holding.calendar, length_s, longer)
             for bar in longer:
-                made = self._makers[timeframe][holding.index].make(bar)
-                (overdue if bar.end <= part.start else bars).append((*key, made))
+                (overdue if bar.end <= part.start else bars).append(
+                    (timeframe, k, self._makers[timeframe][k].make(bar))
+                )
 
-    def update(self, bars: Bars) -> None:
-        """Take in a round of bars."""
-        if self._position or self._series or self._tones or self.histories:
+    def update(self, bars: Bars, now: int) -> None:
+        """Take in a round of bars. Raises whatever an indicator raises."""
+        if self._given or self.histories:
+            self.published.read_archive(now)
             for timeframe, k, bar in bars:
-                self._give(timeframe, k, bar)
-        for stage in self.indicators.stages:
-            for timeframe, k, bar in bars:
-                for update in stage[timeframe][k]:
-                    update(bar)
+                self._give(timeframe, self.desk.listed[k], bar)
+        self.indicators.update(bars)
 
-    def _give(self, timeframe: int, k: int, bar: Bar) -> None:
+    def _give(self, timeframe: int, holding: Holding, bar: Bar) -> None:
         """Write what does not follow from the bars alone."""
-        values, slot = self.indicators.values, self.indicators.slot
-        for n, node in self._series:
+        values, k = self.indicators.values, holding.index
+        for series, node in self._given:
             if node.timeframe == timeframe:
-                _, value = self._published.get((node.name, k), (0, self.graph.series[node.name]))
-                if node.name in QUOTED and (quote := self._desk.listed[k].market.quote):
-                    value = of_quote(node.name, quote)
-                values[slot(Input(n), k)] = nan if value is None else float(value)
-        for n, node in self._tones:
-            if node.timeframe == timeframe:
-                values[slot(Input(n), k)] = float(tone(self._desk, self._desk.listed[k].name)[node.name == "sentiment"])
-        if self._position and not timeframe:
-            values[slot(self._position, k)] = self._position_of(k, values[slot(self._position, k)], bar)
+                slot = self.indicators.slot(series, k)
+                if node.kind == "position":
+                    values[slot] = self._position(holding.trading, self.shares[k], values[slot], bar)
+                elif node.kind == "tone":
+                    values[slot] = float(tone(self.desk, holding.name)[node.name == "sentiment"])
+                else:
+                    values[slot] = self.published.value(node.name, holding)
         for each in self.histories if timeframe == self.timeframe else ():
             if self.indicators.is_member[k] or self.symbols[k] in each:  # never a future member
-                each.append(self.symbols[k], bar)
+                each.of(self.symbols[k]).append(bar)
 
-    def _position_of(self, k: int, before: Position, bar: Bar) -> Any:
-        holding, shares = self._desk.listed[k].trading, self.shares[k]
+    def _position(self, holding: Holding, shares: float, before: Position, bar: Bar) -> Position:
+        """Value a position at a bar's close. Of a bar that began before its first fill, only the close counts."""
         if (trade := holding.trade) is None:
             return Position()
         with localcontext(CONTEXT):
             quantity, entry = map(float, trade.rolled or (holding.held(trade.side), holding.entry_price()))
-        opened, minute = (
-            float(holding.clock.age(0, at) // NS_PER_MIN) for at in (trade.opened_at, holding.market.priced_at)
-        )
-        is_same = (before.side, before.opened) == (trade.side, opened)
-        peak, bars = (before.peak, before.bars) if is_same else (entry * shares, 0.0)
-        held = Position(
-            trade.side, quantity / shares, trade.size, entry * shares, trade.adds, opened, peak=peak, bars=bars
-        )
-        return valued.function(bar, held, minute, self._desk.bar_s / 60)
+        side, entry, age = float(trade.side), entry * shares, holding.clock.age
+        opened = float(age(0, trade.opened_at) // NS_PER_MIN)
+        minutes = max(age(0, holding.market.priced_at) // NS_PER_MIN - opened, 0.0)
+        peak, bars = (before.peak, before.bars) if (before.side, before.opened) == (side, opened) else (entry, 0.0)
+        best = bar.close if 60 * minutes < self.desk.bar_s else bar.high if side > 0.0 else bar.low
+        peak = best if side * (best - peak) > 0.0 else peak
+        profit_pct = 100.0 * (side * (bar.close - entry) / abs(entry)) if entry else 0.0
+        sizes = quantity / shares, trade.size
+        return Position(side, *sizes, entry, float(trade.adds), opened, minutes, profit_pct, peak, bars + 1.0)
 
-    # Everything else
+    # Corporate actions and rolls
 
-    def read_archive(self, now: int) -> None:
-        """Take the numbers of an archive's series that were observed by now."""
-        for name, row in self._rows_read.items():
-            if (rows := self._desk.series.get(name)) is not None:
-                self._rows_read[name] = end = int(rows.observed_at.searchsorted(now, "right"))
-                for i in range(row, end):
-                    self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))
-
-    def publish(self, name: str, k: int, about: int, value: float) -> None:
-        """Take a number of a series for an instrument, or for all if `k` is negative. The newest time counts."""
-        for each in range(len(self.shares)) if k < 0 else (k,):
-            if about >= self._published.get((name, each), (0, nan))[0]:
-                self._published[name, each] = about, value
-
-    def follow_action(self, action: ActionApplied) -> None:
-        """Follow a split or a delisting, or reinvest a dividend at the last price less the dividend."""
-        k, values = self._desk.holdings[action.instrument].index, self.indicators.values
+    def follow_action(self, taken: ActionTaken, action: ActionApplied) -> None:
+        """Follow a corporate action. In Tokyo, an ex-date begins while the last bar still waits for New York's."""
+        holding, waiting = self.desk.holdings[action.instrument], self.moments.bars
         if action.action == "split":
-            self.shares[k] *= action.new_shares / action.old_shares
+            self.shares[holding.index] *= action.new_shares / action.old_shares
+            if holding in waiting:
+                waiting[holding] = waiting[holding].of_shares(action.old_shares / action.new_shares)
         elif action.action == "delisting":
             self._follows_members = True
-        elif self._dividends and (last := self._last[k]):
-            before = values[slot := self.indicators.slot(self._dividends, k)]
-            values[slot] = Reinvested(before.shares, before.due / action.factor, last.close, 0.0)
+        elif holding in waiting:
+            self._dividends.append((holding.name, taken.per_share * self.shares[holding.index]))
+        else:
+            self._reinvest(holding.name, taken.per_share * self.shares[holding.index])
+
+    def _reinvest(self, instrument: str, amount: float) -> None:
+        """Reinvest a dividend at the last price less the dividend, as Yahoo and LEAN do."""
+        holding, values = self.desk.holdings[instrument], self.indicators.values
+        k, forming = holding.index, holding.market.forming
+        last = forming.of_shares(self.shares[k]) if forming else self._last[k]
+        if (dividends := self.graph.dividends) and last and amount < last.close:
+            before = values[slot := self.indicators.slot(dividends, k)]
+            due = before.due * last.close / (last.close - amount)
+            values[slot] = Reinvested(before.shares, due, last.close, last.volume if forming else 0.0)
 
     def follow_roll(self, old: int, new: int, spread: float) -> None:
         """Carry the position's peak and age over to the next futures contract."""
-        if self._position:
-            values, slot = self.indicators.values, self.indicators.slot
-            held = values[slot(self._position, old)]
-            values[slot(self._position, new)] = held._replace(peak=held.peak + spread)
+        values, slot = self.indicators.values, self.indicators.slot
+        for series, node in self._given:
+            if node.kind == "position":
+                held = values[slot(series, old)]
+                values[slot(series, new)] = held._replace(peak=held.peak + spread)
+
+    # Snapshots
+
+    def saved(self) -> SavedInputs:
+        """Return the state. It shares its forming bars with this object."""
+        learned = {each.name: self._learned(each.index) for each in self.desk.listed}
+        return SavedInputs(self.desk.bar_s, learned, self.moments.saved(), self._dividends)
+
+    def _learned(self, k: int) -> Learned:
+        symbol, indicators = self.symbols[k], self.indicators
+        longest = max((each[symbol] for each in self.histories if symbol in each), key=len, default=None)
+        return Learned(
+            values=indicators.saved(k),
+            published=self.published.known[k],
+            shares=self.shares[k],
+            is_member=indicators.is_member[k],
+            last=self._last[k],
+            forming=self._forming[k],
+            history={self.graph.timeframes[self.timeframe]: longest.saved()} if longest else {},
+        )
+
+    def restore(self, saved: SavedInputs) -> None:
+        """Continue from a state. If that was saved under other settings, take what still applies."""
+        holdings, has_same_bars = self.desk.holdings, saved.bar_s == self.desk.bar_s
+        self._follows_members |= any(map(is_delisted, self.desk.listed))
+        for name, each in saved.instruments.items():
+            if name in holdings:
+                self._learn(holdings[name].index, each if has_same_bars else Learned({}, each.published, each.shares))
+        if has_same_bars:
+            self.moments.restore(saved.waiting)
+            self._dividends = [each for each in saved.dividends if each[0] in holdings]
+
+    def _learn(self, k: int, learned: Learned) -> None:
+        self.indicators.restore(k, learned.values)
+        self.indicators.is_member[k] = learned.is_member or not self._follows_members
+        self.published.known[k] = {name: each for name, each in learned.published.items() if name in self.graph.series}
+        self.shares[k], self._last[k] = learned.shares, learned.last
+        self._forming[k] = {
+            length_s: bar for length_s, bar in learned.forming.items() if length_s in self.graph.timeframes
+        }
+        if bars := learned.history.get(self.graph.timeframes[self.timeframe]):
+            for each in self.histories:
+                each.of(self.symbols[k]).restore(bars)

@@ -2,42 +2,76 @@
 
 from __future__ import annotations
 
+import inspect
 import linecache
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import replace
+from textwrap import dedent
 from types import ModuleType
 
+from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition
-from quorum.agents.series.loading import rule_in
-from quorum.connectors.files.consent import guard_keys
+from quorum.connectors.files.consent import guard_keys, vouch_for
 from quorum.indicators import adjusted_close, ema
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+from quorum.strategies.host.errors import USER_MODULE, as_book_error
 from quorum.strategies.library import library
 
 Load = Callable[[Code], Mapping[str, object]]
+_FUNCTIONS: dict[Code, Definition] = {}
+"""The strategies that were passed to this process as functions."""
+_ONLY_A_RECORD = 'raise ValueError("this strategy was a function in a notebook; save it in a file to run it again")\n'
 
 
 def load_file(code: Code) -> Mapping[str, object]:
     """Return what a file defines. The file runs anew each time, so no run sees the globals of another.
 
-    Raises whatever the file itself raises.
+    Raises BookError if it fails.
     """
+    if code in _FUNCTIONS:
+        return {"strategy": _FUNCTIONS[code]}
     if code not in library().values():
         guard_keys(code)
-    name = f"quorum_strategy_{code.sha256[:16]}"
+    name = USER_MODULE + code.sha256[:16]
     module = sys.modules[name] = ModuleType(name)  # dataclasses and pickle look a class's module up there
     # Tracebacks and debuggers then show the text that runs, even if the file has been edited since.
     linecache.cache[code.file] = len(code.source), None, code.source.splitlines(keepends=True), code.file
-    exec(compile(code.source, code.file, "exec", dont_inherit=True), vars(module))  # noqa: S102 - that is the point
+    with as_book_error(code.file):
+        exec(compile(code.source, code.file, "exec", dont_inherit=True), vars(module))  # noqa: S102 - the point
     return vars(module)
 
 
+def code_of(strategy: Definition) -> Code:
+    """Return what stands for a function in a book. The log records its text, but only this process can run it."""
+    try:
+        source = dedent(inspect.getsource(strategy.function))
+    except OSError:  # it was typed at a prompt
+        source = f"@{strategy.role}\ndef {strategy.name}(): ...\n"
+    code = Code.of(f"{strategy.name}.py", _ONLY_A_RECORD + source)
+    _FUNCTIONS[code] = strategy
+    return vouch_for(code)
+
+
+def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
+    """Return the strategy among what a file defines. Raises BookError unless there is exactly one."""
+    roles = ("rule", "portfolio") if code.files is None else ("model",)
+    found = [each for each in defined.values() if isinstance(each, Definition) and each.role in roles]
+    if len(found) != 1:
+        raise BookError(f"{code.file}: has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one")
+    if (found[0].role == "portfolio") != code.has_portfolio:
+        raise BookError(f"{code.file}: a line must begin with `@portfolio` if, and only if, it marks the strategy")
+    return found[0]
+
+
 def load_strategy(book: Book, load: Load = load_file) -> Definition | None:
-    """Return the rule or the portfolio that Quorum runs for a book. Raises BookError unless its file marks one."""
+    """Return the strategy that Quorum runs for a book. Raises BookError unless its file marks one."""
     if code := book.strategy.code:
-        return rule_in(code, load(code))
+        if checks_in(defined := load(code)) and code != book.risk.code:
+            raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
+        return rule_in(code, defined)
     if book.strategy.rule != "ema_cross":
         return None
     cross = rule_in(code := library()["ema_cross"], load(code))

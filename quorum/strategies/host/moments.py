@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from msgspec import Struct
+
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
@@ -16,6 +18,15 @@ this late still fills at the next open."""
 MAX_MISSED = 3
 """Periods that a live feed may miss in a row. After that, nobody waits for it until it sends a bar again."""
 Closed = list[tuple[Holding, Candle]]
+
+
+class Waiting(Struct):
+    """The state of `Moments`, by instrument id."""
+
+    bars: dict[str, Candle] = {}
+    awaited: dict[str, int] = {}
+    missed: dict[str, int] = {}
+    start: int = 0
 
 
 class Moments:
@@ -48,6 +59,19 @@ class Moments:
             self.due = max(self._awaited.values(), default=now)
             if self.due <= now:
                 yield self._release()
+
+    def saved(self) -> Waiting:
+        """Return the state."""
+        awaited, missed = ({holding.name: n for holding, n in each.items()} for each in (self._awaited, self._missed))
+        return Waiting({holding.name: bar for holding, bar in self.bars.items()}, awaited, missed, self._start)
+
+    def restore(self, saved: Waiting) -> None:
+        """Continue from a state, for the instruments that the book still has."""
+        holdings = self._desk.holdings
+        self.bars = {holdings[name]: bar for name, bar in saved.bars.items() if name in holdings}
+        self._awaited = {holdings[name]: at for name, at in saved.awaited.items() if name in holdings and self.bars}
+        self._missed, self._start = {each: saved.missed.get(name, 0) for name, each in holdings.items()}, saved.start
+        self.due = max(self._awaited.values(), default=self._desk.now) if self.bars else NEVER
 
     def _deadlines(self, now: int) -> Iterable[tuple[Holding, int]]:
         """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""

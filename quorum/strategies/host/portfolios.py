@@ -3,37 +3,50 @@
 from __future__ import annotations
 
 from collections import Counter
+from copy import deepcopy
 from datetime import UTC, datetime
 from decimal import localcontext
 from math import fsum, isfinite
 from typing import Any
 
+from msgspec import Struct
+
 from quorum.agents.common.money import CONTEXT
 from quorum.agents.common.periods import MONTH_S, WEEK_S
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Holding
 from quorum.agents.ingestion.bars import period_of
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.series.define import Want
-from quorum.agents.series.graph import ALL, Input
+from quorum.agents.series.graph import ALL, Input, is_record
 from quorum.agents.series.portfolio import ROUNDING, Day, PortfolioDefinition
 from quorum.schemas.base import NS_PER_S, base_of
 from quorum.schemas.events.targets import Target
 from quorum.schemas.zones import DAY_S
+from quorum.strategies.host.declared_state import declared, has_state
+from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.moments import Closed
-from quorum.strategies.host.wants import AnswerError, checked, leg_of
+from quorum.strategies.host.wants import checked, leg_of
+
+
+class Schedule(Struct):
+    """When a portfolio is next called, and what it has last returned."""
+
+    ends_at: int = 0
+    periods_left: int = 0
+    last: dict[str, float] = {}
 
 
 class Portfolio:
     """A portfolio's function, bound to a book."""
 
-    def __init__(self, desk: Desk, definition: PortfolioDefinition, inputs: Inputs) -> None:
+    def __init__(self, definition: PortfolioDefinition, inputs: Inputs, file: str) -> None:
+        desk, self._file = inputs.desk, file
         self._desk, self.definition, self._inputs, count = desk, definition, inputs, definition.count
         self._period_s = {"bar": 0, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[definition.unit]
         self._every = count if definition.unit in ("bar", "session") else 1
         """Bars and sessions are counted. Weeks and months follow the calendar, so three months are quarters."""
-        self._ends_at = self._periods_left = 0
-        self._last: dict[str, float] = {}
+        self.schedule, self.state = Schedule(), deepcopy(declared(inputs.arguments))
         self._order = sorted(desk.listed, key=lambda each: inputs.symbols[each.index])
         names = {each: {base_of(each.name), each.name.partition("@")[0], each.name} for each in desk.listed}
         uses = Counter(name for own in names.values() for name in own)
@@ -48,12 +61,15 @@ class Portfolio:
         closed = [each for each in closed if each[0].instrument.traded and is_member[each[0].index]]
         if not closed:
             return None
-        self._periods_left -= self._ends_period(closed)
-        if self._periods_left > 0 or not (members := self._members()):
+        self.schedule.periods_left -= self._ends_period(closed)
+        if self.schedule.periods_left > 0 or not (members := self._members()):
             return None
-        self._periods_left = self._every
-        arguments = [self._argument(each, members) for each in self._inputs.arguments.values()]
+        self.schedule.periods_left = self._every
+        arguments = [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
         answer = self.definition.function(self._day(closed, members), *arguments)
+        for name, each in self.state.items():
+            if type(answer) is tuple and is_record(each) and has_state(answer, each):
+                answer, self.state[name] = answer
         return None if answer is None else self._targets(self._wants(answer))
 
     def _ends_period(self, closed: Closed) -> bool:
@@ -65,9 +81,9 @@ class Portfolio:
         ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
         if not ends_at:  # the bar lies in no session
             return False
-        was_missed, ends_at = 0 < self._ends_at <= bar.start, max(ends_at, self._ends_at)
-        self._ends_at = ends_at if ends_at > bar.end else 0
-        return was_missed or not self._ends_at
+        was_missed, ends_at = 0 < self.schedule.ends_at <= bar.start, max(ends_at, self.schedule.ends_at)
+        self.schedule.ends_at = ends_at if ends_at > bar.end else 0
+        return was_missed or not self.schedule.ends_at
 
     def _members(self) -> list[Holding]:
         """Return the instruments that can be traded, have all values, and have had a price within two weeks."""
@@ -99,7 +115,9 @@ class Portfolio:
             {name: x / (abs(equity) or 1.0) for name, x in values.items()},
             [symbols[x.index] for x in members],
         )
-        return Day(date.year, date.month, date.day, date.weekday(), tuple(names), held, equity, dict(self._last))
+        return Day(
+            date.year, date.month, date.day, date.weekday(), tuple(names), held, equity, dict(self.schedule.last)
+        )
 
     # The answer
 
@@ -129,13 +147,13 @@ class Portfolio:
                 raise AnswerError(f"the weight of {symbols[holding.index]} {wrong}")
         if 100 * (gross := fsum(abs(want.position) for want in wants.values())) > most * ROUNDING:
             raise AnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
-        targets, self._last = [], {}
+        targets, before, self.schedule.last = [], self.schedule.last, {}
         for holding in self._order:
             want = wants.get(holding) or Want(0.0)
             if want.position:
-                self._last[symbols[holding.index]] = want.position
-            if want.position or holding.goal.side:
-                reason = f"{self.definition.name} rebalances to {100 * want.position:.4g} % of equity"
+                self.schedule.last[symbols[holding.index]] = want.position
+            if want.position or holding.goal.side or symbols[holding.index] in before:  # live, the desk may lag
+                reason = f"{self._file} rebalances to {100 * want.position:.4g} % of equity"
                 leg = leg_of(want, self._inputs.shares[holding.index])
                 targets.append(Target(instrument=holding.name, legs=(leg,), reason=reason))
         return targets

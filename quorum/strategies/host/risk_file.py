@@ -11,13 +11,15 @@ from decimal import localcontext
 from math import ceil, isfinite
 from typing import Any, TypeVar
 
+from msgspec import Struct
+
 from quorum.agents.common.calendar import weekday_of
 from quorum.agents.common.money import CONTEXT, exact
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.series.checks import Account, Cap, Entry, Halt, checks_in
-from quorum.agents.series.loading import printable
+from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -26,11 +28,23 @@ from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked, HaltRequested
 from quorum.schemas.zones import DAY_S, HOUR_S
-from quorum.strategies.host.wants import MAX_MINUTES, AnswerError
+from quorum.strategies.host.errors import AnswerError, locate, printable
+from quorum.strategies.host.wants import MAX_MINUTES
 
 MAX_CHECKS = 32
 """Maximum number of functions in a risk file, so that an approval can list all their cuts."""
+T = TypeVar("T")
 E = TypeVar("E", bound=Event)
+
+
+class Watched(Struct):
+    """What the host remembers for a risk file."""
+
+    peak: float
+    day_start: float
+    day_end: int = 0
+    halted: dict[str, int] = {}
+    """Breakers that have tripped, each with the time from which it is checked again."""
 
 
 class RiskFile:
@@ -41,25 +55,36 @@ class RiskFile:
         self._desk, self._functions = desk, checks_in(defined)
         if not 1 <= len(self._functions) <= MAX_CHECKS:
             raise BookError(f"{code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
-        self.peak = self.day_start = float(desk.equity())
-        self.day_end = 0
-        self.halted: dict[str, int] = {}
-        """Breakers that have tripped, each with the time from which it is checked again."""
+        self._file, self.state = code.file, Watched(float(desk.equity()), float(desk.equity()))
+
+    def continue_from(self, old: RiskFile) -> None:
+        """Take the state from before a change of settings. Cash that is paid in or out is no gain or loss."""
+        was, equity, paid = old.state, float(self._desk.equity()), float(self._desk.book.cash - old._desk.book.cash)
+        factor = equity / (equity - paid) if equity > paid else 1.0
+        self.state = Watched(was.peak * factor, was.day_start * factor, was.day_end, dict(was.halted))
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Iterator[Event]:
         """Yield the answers to a journal entry and to the desk's events. Raises whatever a function raises."""
         if type(entry) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
-            self.halted.clear()
-            self.peak = self.day_start = float(self._desk.equity())
-        if type(entry) is ClockTicked and self._desk.now >= self.day_end and not self._desk.bars_due_at:
-            yield from self._call_breakers(self.day_end - NS_PER_S) if self.day_end else ()  # with the day's last bar
-            self.day_end, self.day_start = self._desk.day_end(), float(self._desk.equity())
+            self.state.halted.clear()
+            self.state.peak = self.state.day_start = float(self._desk.equity())
+        if type(entry) is ClockTicked and self._desk.now >= self.state.day_end and not self._desk.bars_due_at:
+            if self.state.day_end:
+                yield from self._call_breakers(self.state.day_end - NS_PER_S)  # with the day's last bar
+            self.state.day_end, self.state.day_start = self._desk.day_end(), float(self._desk.equity())
         if any(type(each) in (EquityMarked, PositionChanged, CheckRequested) for each in events):
             yield from self._call_breakers(self._desk.now)
         yield from (self._check(each) for each in events if isinstance(each, CheckRequested))
 
     def _named(self, role: str) -> list[tuple[str, Callable[..., object]]]:
         return [(printable(each.function.__name__), each.function) for each in self._functions if each.role == role]
+
+    def _call(self, function: Callable[..., object], checked: Callable[[object], T], *arguments: object) -> T:
+        try:
+            return checked(function(*arguments))
+        except (Exception, SystemExit) as error:
+            locate(error, self._file, f"in {function.__name__} at {moment(self._desk.now)} UTC")
+            raise
 
     def _account(self, now: int) -> Account:
         """Return the account, and note its peak."""
@@ -71,15 +96,18 @@ class RiskFile:
                 for name, x in sorted(desk.holdings.items())
                 if (x.market.price and x.instrument.is_member(desk.now)) or name in desk.active  # never a future member
             }
-        self.peak, day_start = max(self.peak, equity), self.day_start if now < self.day_end else equity
+        self.state.peak, day_start = (
+            max(self.state.peak, equity),
+            self.state.day_start if now < self.state.day_end else equity,
+        )
         clock = float(time), time % DAY_S / HOUR_S, weekday_of(time // DAY_S)
-        return Account(equity, cash, positions, self.peak, day_start, *clock)
+        return Account(equity, cash, positions, self.state.peak, day_start, *clock)
 
     def _check(self, request: CheckRequested) -> EntryChecked:
         entry = Entry(request.key, float(SIGN[request.side]), request.price, request.notional, request.stop_price)
         account, caps = self._account(self._desk.now), []
         for name, function in self._named("risk_check"):
-            if cap := _cap(function(entry, _copy(account))):
+            if cap := self._call(function, _cap, entry, _copy(account)):
                 caps.append(EntryCap(check=name, notional=float(max(cap.notional, 0)), reason=printable(cap.reason)))
         return self._answer(EntryChecked, request.id, request.key, request=request.id, caps=tuple(caps))
 
@@ -87,10 +115,10 @@ class RiskFile:
         """Call the breakers as of `now`. A halt for the rest of a day that is over trips nothing."""
         desk, account = self._desk, self._account(now)
         for name, function in self._named("breaker"):
-            if now >= self.halted.get(name, 0) and (halt := _halt(function(_copy(account)))):
+            if now >= self.state.halted.get(name, 0) and (halt := self._call(function, _halt, _copy(account))):
                 until = now + ceil(halt.minutes * NS_PER_MIN) if halt.minutes else NEVER
                 if now == desk.now or until >= desk.now + NS_PER_S:
-                    self.halted[name], reason = until, printable(f"{name}: {halt.reason}")
+                    self.state.halted[name], reason = until, printable(f"{name}: {halt.reason}")
                     yield self._answer(
                         HaltRequested, name, desk.book.name, reason=reason, until=0 if until == NEVER else until
                     )

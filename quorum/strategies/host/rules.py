@@ -2,31 +2,40 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from copy import deepcopy
 from math import ceil
 from operator import attrgetter
 from typing import Any
 
+import numpy as np
+from msgspec import Struct
+from msgspec.structs import replace
+
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import NOT_SHORTABLE
-from quorum.agents.desk import Desk, Holding
+from quorum.agents.desk import Holding
 from quorum.agents.goals.adoption import SAME, contradiction
-from quorum.agents.series.define import Bar, Definition, Want
+from quorum.agents.series.define import Bar, Definition, Function, Want
 from quorum.agents.series.graph import ALL, Input, is_record
 from quorum.agents.series.score import in_words
-from quorum.schemas.base import NS_PER_MIN
+from quorum.agents.state.trading import Ending
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.targets import Target
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS, MIN_PRICE, as_name
+from quorum.strategies.host.declared_state import declared, has_state
+from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.history import Histories
 from quorum.strategies.host.inputs import Inputs
-from quorum.strategies.host.wants import MAX_LEGS, AnswerError, checked, leg_of
+from quorum.strategies.host.wants import MAX_LEGS, checked, leg_of
 
+SAME_TRADE_BARS = 3
+"""Number of bars by which a signal may come earlier in the next future, and still begin the same trade."""
 _SIDES = {1: "long", -1: "short", 0: "flat"}
+_NUMBERS = float, int, np.number, np.bool_
 _ORDER = attrgetter("position", "limit", "trigger")
 
 
-@dataclass(slots=True)
-class Standing:
+class Standing(Struct, gc=False):
     """One `Want` of the last answer."""
 
     want: Want
@@ -35,18 +44,41 @@ class Standing:
     """Number of the rule's bars until it lapses; 0 if it stands."""
 
 
+class Memory(Struct):
+    """What the host remembers of a rule's answers for one instrument."""
+
+    ending: Ending
+    """The desk's, when the rule was last called. So is `filled_at`."""
+    filled_at: int
+    last: float = 0.0
+    standing: list[Standing] = []
+    must_state: bool = True
+    """Whether the desk is owed a target even if the answer is `last`: at first, after an edit, and after a lock."""
+    may_lapse: bool = False
+    has_traded: bool = False
+    locked: int = 0
+    """A side whose trade has ended. It counts as flat until the rule has returned something else."""
+    minutes: float = 0.0
+    until: int = 0
+    turned_at: int = 0
+    """When the rule last answered another side, and from which."""
+    turned_from: int = 0
+
+
 class Rule:
     """A rule, bound to one instrument."""
 
-    def __init__(self, desk: Desk, holding: Holding, definition: Definition, inputs: Inputs) -> None:
-        self._desk, self._holding, self._inputs, self._definition = desk, holding, inputs, definition
-        self._function, indicators, k = definition.function, inputs.indicators, holding.index
-        self._values, self._last = indicators.values, indicators.constant(0.0)
-        """All arguments are in `_values`. This is the place of `last`."""
-        self._places = {name: indicators.place(each, k) for name, each in inputs.arguments.items()}
-        self._read = indicators.reader([self._last, *self._places.values()], is_users=True)
-        records = [name for name, each in inputs.arguments.items() if is_record(each) and type(each) is not Input]
-        self._state: Any = self._places[records[0]] if records else None
+    def __init__(self, holding: Holding, definition: Definition, function: Function, inputs: Inputs, file: str) -> None:
+        self._desk, self._holding, self._inputs, self._definition = inputs.desk, holding, inputs, definition
+        self._function, self._file, indicators, k = function, file, inputs.indicators, holding.index
+        self.memory = Memory(holding.trading.ending, holding.trading.filled_at)
+        self._is_ready, self._is_routed = False, len(holding.listings) > 1
+        self._values, own = indicators.values, deepcopy(declared(inputs.arguments))
+        """All arguments are in this list, at their `_places`."""
+        self._places: dict[str, Any] = {name: indicators.place(x, k) for name, x in (inputs.arguments | own).items()}
+        self._read = indicators.reader([*self._places.values()], is_users=True)
+        self._declared = {name: self._places[name] for name in own}
+        self._record = next((self._places[name] for name, each in own.items() if is_record(each)), None)
         self._shown: dict[str, int] = {}
         """The places of the numbers that the log gives as the reason for a target."""
         for name, each in inputs.arguments.items():
@@ -55,76 +87,94 @@ class Rule:
                 for label, node in {name: each.node, **shares}.items():
                     self._shown[label] = indicators.slot(each._replace(node=node), k)
 
-        self._standing: list[Standing] = []
-        self._must_state = True
-        """Whether the desk is owed a target even if the answer is `last`: at first, and live when a lock has ended."""
-        self._is_ready = self._may_lapse = self._has_traded = False
-        self._locked = 0
-        """A side whose trade has ended. It counts as flat until the rule has returned something else."""
-        self._minutes, self._until = 0.0, 0
-        self._ending, self._filled_at = holding.ending, 0
+    @property
+    def state(self) -> dict[str, Any]:
+        """The declared state, by parameter."""
+        return {name: self._values[place] for name, place in self._declared.items()}
+
+    @state.setter
+    def state(self, state: dict[str, Any]) -> None:
+        for name, each in state.items():
+            self._values[self._declared[name]] = each
 
     def answer(self, bar: Bar) -> Target | None:
         """Call the rule. Return its target if that has changed. Raises AnswerError, or whatever the rule raises."""
         if not (self._is_ready or self._becomes_ready()):
             return None
-        if len(self._holding.listings) > 1:
+        if self._is_routed:
             self._holding = self._holding.trading
-        if self._holding.filled_at != self._filled_at or self._holding.ending != self._ending:
+        memory, holding = self.memory, self._holding
+        if holding.filled_at != memory.filled_at or holding.ending != memory.ending:
             self._follow_desk()
-        has_lapsed, values = self._may_lapse and self._count_bar(), self._values
-        answer = self._function(bar, *self._read(values))
-        if type(answer) is tuple and self._state is not None and type(answer[-1]) is type(values[self._state]):
-            answer, values[self._state] = answer
-        if answer is None or (isinstance(answer, (float, int)) and answer == values[self._last]):
-            self._locked = 0
-            if self._must_state and not self._standing:
-                return self._restate(0.0)
+        has_lapsed = memory.may_lapse and self._count_bar()
+        answer = self._function(bar, memory.last, *self._read(self._values))
+        if type(answer) is tuple and self._record is not None and has_state(answer, self._values[self._record]):
+            answer, self._values[self._record] = answer
+        if answer is None or (isinstance(answer, _NUMBERS) and answer == memory.last):
+            memory.locked = 0
+            if memory.must_state:
+                return self._target("") if memory.standing else self._restate(memory.last)
             return self._target("an order has lapsed") if has_lapsed else None
-        if self._locked and type(answer) is Want and answer.position * self._locked > 0.0:
+        if memory.locked and type(answer) is Want and answer.position * memory.locked > 0.0:
             return None
         return self._restate(answer) or (self._target("an order has lapsed") if has_lapsed else None)
 
     def _becomes_ready(self) -> bool:
-        inputs, k = self._inputs, self._holding.index
+        inputs, k = self._inputs, self._holding.lead.index
         for name, each in inputs.arguments.items():
             if isinstance(each, Histories):
-                self._values[self._places[name]] = each[inputs.symbols[k]]  # type: ignore[index]
-        self._is_ready = inputs.indicators.are_ready([*inputs.arguments.values()], k)
+                self._values[self._places[name]] = each[inputs.symbols[k]]
+        self._is_ready = inputs.indicators.are_ready(inputs.read, k)
         return self._is_ready
 
     # What has become of the last answer
 
     def _follow_desk(self) -> None:
+        memory = self.memory
         holding, ending = self._holding, self._holding.ending
-        if ending != self._ending:
+        if ending != memory.ending:
             sides = {leg.side for leg in holding.goal.adds} | {holding.goal.side}
-            self._standing = [
-                each for each in self._standing if each.want.position and sign(each.want.position) in sides
+            memory.standing = [
+                each for each in memory.standing if each.want.position and sign(each.want.position) in sides
             ]
             is_final = not self._definition.reenters and ending.why in ("stop", "take-profit", "time limit", "exit")
             is_final |= ending.why in ("refused", "manual") and self._desk.book.strategy.mode == "advisory"
-            if not self._standing:
-                self._locked = ending.side if is_final else 0
-                self._must_state |= self._desk.awaits_answers
-                self._minutes, self._until = 0.0, 0
+            if not memory.standing:
+                memory.locked = ending.side if is_final else 0
+                memory.must_state |= self._desk.awaits_answers
+                memory.minutes, memory.until = 0.0, 0
         if holding.goal.timed_side not in (0, holding.goal.side):
-            self._minutes, self._until = 0.0, 0
-        self._ending, self._filled_at, self._has_traded = ending, holding.filled_at, True
+            memory.minutes, memory.until = 0.0, 0
+        memory.ending, memory.filled_at, memory.has_traded = ending, holding.filled_at, True
         self._set_last()
 
     def _count_bar(self) -> bool:
-        """Return whether an order lapses with this bar. If so, keep only what is still to be done."""
-        goal = self._holding.goal
-        resting = [leg.side * leg.size for leg in (*goal.adds, *goal.trims)]
-        lapsed = [each for each in self._standing if each.bars_left == 1 and each.want.position in resting]
-        for each in self._standing:
+        """Return whether an order lapses with this bar."""
+        resting = self._resting()
+        lapsed = [each for each in self.memory.standing if each.bars_left == 1 and each.want.position in resting]
+        for each in self.memory.standing:
             each.bars_left -= each.bars_left > 1  # one that has filled still lapses if a halt makes it wait again
         if lapsed:
-            resting += [goal.now.side * goal.now.size] if goal.now and goal.now.size > abs(self._held()) else []
-            self._standing = [each for each in self._standing if each.want.position in resting and each not in lapsed]
+            self.memory.standing = [each for each in self._unfinished() if each not in lapsed]
             self._set_last()
         return bool(lapsed)
+
+    def _resting(self) -> list[float]:
+        goal = self._holding.goal
+        return [leg.side * leg.size for leg in (*goal.adds, *goal.trims)]
+
+    def _unfinished(self) -> list[Standing]:
+        """Return what is still to be done of the last answer. Stating the rest again would trade it twice."""
+        now = self._holding.goal.now
+        positions = self._resting() + ([now.side * now.size] if now and now.size > abs(self._held()) else [])
+        return [each for each in self.memory.standing if each.want.position in positions]
+
+    def memory_after_edit(self) -> Memory:
+        """Return what an edited rule continues from. The desk has dropped the entries, so it is owed a target."""
+        is_ladder = len(self.memory.standing) > 1 and not self.memory.must_state
+        return deepcopy(
+            replace(self.memory, standing=self._unfinished() if is_ladder else self.memory.standing, must_state=True)
+        )
 
     def _held(self) -> float:
         """Return the signed fraction that is held and is not being stopped out."""
@@ -133,55 +183,70 @@ class Rule:
 
     def _set_last(self) -> None:
         """Work out `last`: the first position that the rule asked for or, once a ladder has opened, what is held."""
-        held, wants = self._held(), [each.want for each in self._standing]
+        held, wants = self._held(), [each.want for each in self.memory.standing]
         for want in wants:
             if not want.trigger and want.position * held <= 0.0 and (want.position or not want.limit):
                 held = 0.0  # it is being closed
         if not held:
-            last = next((each.want.position for each in self._standing if not each.reduces), 0.0)
+            last = next((each.want.position for each in self.memory.standing if not each.reduces), 0.0)
         else:
             last = wants[0].position if len(wants) == 1 and wants[0].position * held > 0.0 else held
-        self._values[self._last] = last
+        self.memory.last = last
 
-    def take_over(self, old: Rule, spread: float) -> None:
-        """Continue from the rule of the futures contract before, whose prices were lower by `spread`."""
-        for each in old._standing:
-            prices = {name: getattr(each.want, name) or 0.0 for name in ("stop", "target", "limit", "trigger")}
+    def take_over(self, old: Rule, spread: float) -> bool:
+        """Continue from the rule of the futures contract before, whose prices were lower by `spread`.
+
+        This rule has been following its own contract unheard. If it has already turned there, it keeps that signal:
+        averages that crossed earlier will not cross again. Prices in a state cannot be identified and moved, so it also
+        keeps its own state if it is in the same trade. Returns whether it has taken a state whose prices are off.
+        """
+        own, before = self.memory, old.memory
+        side, rests = sign(before.last), any(x.want.limit or x.want.trigger for x in (*own.standing, *before.standing))
+        if own.turned_at > before.turned_at > 0 and own.turned_from == side and not (rests or before.locked):
+            own.must_state, own.ending = True, self._holding.ending
+            return False
+        early_s = self._holding.clock.age(own.turned_at, before.turned_at) // NS_PER_S
+        is_same = sign(own.last) == side and early_s <= SAME_TRADE_BARS * (self._definition.every_s or self._desk.bar_s)
+        if not is_same:
+            self.state = old.state
+        for each in before.standing:
+            prices = {name: getattr(each.want, name) or 0.0 for name in ("stop", "take_profit", "limit", "trigger")}
             moved: dict[str, Any] = {name: max(x + spread, MIN_PRICE) for name, x in prices.items() if x > 0}
             each.want = each.want._replace(**moved)
-        self._standing, self._may_lapse, self._locked = old._standing, old._may_lapse, old._locked
-        self._minutes, self._until, self._ending = old._minutes, old._until, old._ending
-        if self._state is not None:
-            self._values[self._state] = self._values[old._state]
+        self.memory = replace(before)
         self._follow_desk()
+        return bool(self._declared and side and spread and not is_same)
 
     # A new answer
 
     def _restate(self, answer: Any) -> Target | None:
+        memory = self.memory
         wants, note = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)], ""
         if len(wants) > MAX_LEGS:
             raise AnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
         for want in wants:
             if not -1.0 <= want.position <= 1.0:
                 raise AnswerError(f"the rule returned {want.position} as its position, which must be from -1 to 1")
-        if not any(want.position * self._locked > 0.0 for want in wants):
-            self._locked = 0
-        elif not (wants := [want for want in wants if want.position * self._locked < 0.0]):
+        if not any(want.position * memory.locked > 0.0 for want in wants):
+            memory.locked = 0
+        elif not (wants := [want for want in wants if want.position * memory.locked < 0.0]):
             return None
         if not self._holding.is_shortable and any(want.position < 0.0 for want in wants):
             wants, note = [want for want in wants if want.position > 0.0] or [Want(0.0)], NOT_SHORTABLE
         rests = any(want.limit or want.trigger for want in wants)
-        is_same = wants == [each.want for each in self._standing] and not (rests and self._has_traded)
-        self._standing = self._oriented(wants) if rests else [*map(Standing, wants)]
-        self._may_lapse, self._has_traded = rests and any(each.bars_left for each in self._standing), False
-        if is_same:
+        is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
+        memory.standing = self._oriented(wants) if rests else [*map(Standing, wants)]
+        memory.may_lapse, memory.has_traded = rests and any(each.bars_left for each in memory.standing), False
+        if is_same and not memory.must_state:
             return None
-        side_before = sign(self._values[self._last])
+        side_before = sign(memory.last)
         self._set_last()
+        if has_turned := sign(memory.last) != side_before:
+            memory.turned_at, memory.turned_from = self._desk.now, side_before
         minutes = max([want.minutes or 0.0 for want in wants], default=0.0)
-        if sign(self._values[self._last]) != side_before or minutes not in (0.0, self._minutes):
+        if has_turned or minutes not in (0.0, memory.minutes):
             until = self._holding.clock.after(self._desk.now, ceil(minutes * NS_PER_MIN)) if minutes else 0
-            self._minutes, self._until = minutes, min(until, LATEST_NS - 1)
+            memory.minutes, memory.until = minutes, min(until, LATEST_NS - 1)
         return self._target(as_name(wants[0].reason) if wants and wants[0].reason else note)
 
     def _oriented(self, wants: list[Want]) -> list[Standing]:
@@ -192,12 +257,12 @@ class Rule:
         """
         price, held = self._holding.market.price * self._inputs.shares[self._holding.index], self._held()
         now, most = next((want.position for want in wants if not (want.limit or want.trigger)), held), 0.0
-        is_repeated = [*map(_ORDER, wants)] == [_ORDER(each.want) for each in self._standing]
+        is_repeated = [*map(_ORDER, wants)] == [_ORDER(each.want) for each in self.memory.standing]
         expiry_s, standing = self._desk.book.strategy.limit_expiry_s or 0, []
         for n, want in enumerate(wants):
             side, size, reduces = sign(want.position), abs(want.position), False
             if is_repeated:
-                reduces = self._standing[n].reduces
+                reduces = self.memory.standing[n].reduces
             elif want.limit and not want.trigger:
                 reduces = not size or size < side * now - SAME or (size < most and side * (want.limit - price) > 0.0)
             usual = 0 if reduces else ceil(expiry_s / (self._definition.every_s or self._desk.bar_s))
@@ -206,11 +271,13 @@ class Rule:
         return standing
 
     def _target(self, why: str) -> Target:
-        shares, values, self._must_state = self._inputs.shares[self._holding.index], self._values, False
-        legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self._standing])
+        shares, values, self.memory.must_state = self._inputs.shares[self._holding.index], self._values, False
+        legs = tuple([leg_of(each.want, shares, reduces=each.reduces) for each in self.memory.standing])
         if problem := contradiction(legs):
             raise AnswerError(f"the rule returned {problem}")
         shown = in_words([(name, values[slot]) for name, slot in self._shown.items()])
         why = f"{why}; {shown}" if why and shown else why or shown
-        reason = f"{self._definition.name} wants {_SIDES[sign(values[self._last])]}{': ' if why else ''}{why}"
-        return Target(instrument=self._holding.lead.name, legs=legs, until=self._until, reason=reason[:MAX_NOTE_CHARS])
+        reason = f"{self._file} wants {_SIDES[sign(self.memory.last)]}{': ' if why else ''}{why}"
+        return Target(
+            instrument=self._holding.lead.name, legs=legs, until=self.memory.until, reason=reason[:MAX_NOTE_CHARS]
+        )

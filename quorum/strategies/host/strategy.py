@@ -4,122 +4,100 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from msgspec import Struct
+
 from quorum.agents.breakers.timetable import NOT_CURRENT
-from quorum.agents.common.frame import EVERY_INSTRUMENT
+from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
 from quorum.agents.series.define import Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
+from quorum.agents.settings import strategy_of
 from quorum.display.formats import moment
-from quorum.schemas.base import MARKET, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
-from quorum.schemas.events.targets import Target, TargetsStated
-from quorum.strategies.host.inputs import Inputs
-from quorum.strategies.host.moments import Closed, Moments
-from quorum.strategies.host.portfolios import Portfolio
-from quorum.strategies.host.rules import Rule
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import StrategyWarned, Target, TargetsStated
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.strategies.host import declared_state
+from quorum.strategies.host.errors import locate
+from quorum.strategies.host.inputs import Inputs, Parameters, SavedInputs
+from quorum.strategies.host.models import Model, as_rule
+from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.portfolios import Portfolio, Schedule
+from quorum.strategies.host.rules import Memory, Rule
+from quorum.strategies.host.warm_up import adopt
 
 Journal = Callable[[TargetsStated], None]
+
+
+class SavedStrategy(Struct):
+    """The state of a `StrategyHost`. Keys are instrument ids; that of a portfolio's state is empty."""
+
+    inputs: SavedInputs
+    memories: dict[str, Memory]
+    schedule: Schedule
+    states: dict[str, dict[str, declared_state.Saved]]
+    rolled_into: list[str]
+    warnings: list[str]
+    checks_series: bool
 
 
 class StrategyHost:
     """Runs one book's strategy."""
 
-    def __init__(self, desk: Desk, strategy: Definition) -> None:
-        """Raise as `Inputs` does."""
-        self._desk, self.inputs = desk, Inputs(desk, strategy)
-        self._portfolio = Portfolio(desk, strategy, self.inputs) if isinstance(strategy, PortfolioDefinition) else None
-        self._rules = [] if self._portfolio else [Rule(desk, each, strategy, self.inputs) for each in desk.listed]
-        self._successors = [desk.holdings[name] for name in desk.predecessors]
-        """The futures that have not taken over yet."""
-        self._is_idle = [
-            not each.instrument.traded or each.lead is not each or each in self._successors for each in desk.listed
-        ]
-        self._dividends: list[ActionApplied] = []
-        """Those that have come after a bar which the strategy has not seen yet."""
-        self.moments = Moments(desk, compares=bool(self._portfolio or self.inputs.is_aligned))
+    def __init__(self, desk: Desk, strategy: Definition, file: str) -> None:
+        """Raise as `Inputs` does. `file` names the strategy in reasons and errors."""
+        self._desk, self.definition, self.file = desk, strategy, file
+        self.inputs = inputs = Inputs(desk, Parameters.of(strategy, desk.book))
+        self._portfolio = Portfolio(strategy, inputs, file) if isinstance(strategy, PortfolioDefinition) else None
+        function = as_rule(strategy, inputs) if isinstance(strategy, Model) else strategy.function
+        self._rules = [] if self._portfolio else [Rule(each, strategy, function, inputs, file) for each in desk.listed]
+        self._warnings: list[str] = []
+        self._checks_series = bool(desk.began_at and inputs.graph.series)
+        """Whether a live book has yet to name the series that it lacks. A misspelled one would go unnoticed."""
+        self._note_rolls([])
 
     def answer(self, closed: Closed, now: int, journal: Journal) -> None:
         """Take the bars that have closed at a moment, once the desk has seen them all, or none at `moments.due`.
 
         Whatever the strategy raises is passed on, with a note that names the bar.
         """
-        if self.inputs.graph.series:
-            self.inputs.read_archive(now)
+        inputs, asked = self.inputs, self._asked
         if self._successors:
-            self._follow_rolls()
-        is_alone = len(self._is_idle) == len(closed) == 1
-        for period in (closed,) if is_alone else self.moments.complete(closed, now):
-            self._take(period, now, journal)
-            if self._portfolio:
+            asked = self._follow_rolls()
+        for period in (closed,) if len(asked) == len(closed) == 1 else inputs.periods(closed, now):
+            for bars in (rounds := inputs.rounds(period)):
+                targets, k = [], None
+                try:
+                    inputs.update(bars, now)
+                    for timeframe, k, bar in bars:
+                        is_due = timeframe == inputs.timeframe and inputs.indicators.is_member[k]
+                        if is_due and (rule := asked[k]) and (target := rule.answer(bar)) and k not in self._successors:
+                            targets.append(target)
+                except (Exception, SystemExit) as error:
+                    self._locate(error, period, k)
+                    raise
+                finally:  # a live book goes on, and these rules count their targets as stated
+                    if targets:
+                        self._state(sorted(targets, key=lambda each: each.instrument), now, journal)
+            if self._portfolio and rounds:
                 self._rebalance(self._portfolio, period, now, journal)
-            while self._dividends:
-                self.inputs.follow_action(self._dividends.pop(0))
-
-    def follow(self, entry: Event, events: Sequence[Event]) -> None:
-        """Follow corporate actions and published numbers."""
-        if type(entry) is ActionTaken:
-            for action in events:
-                if isinstance(action, ActionApplied):
-                    self._follow_action(action)
-        elif isinstance(entry, (SeriesPublished, FundingSettled)) and entry.name in self.inputs.graph.series:
-            holding, value = (
-                self._desk.holdings.get(entry.key),
-                entry.rate if isinstance(entry, FundingSettled) else entry.reading,
-            )
-            if holding or entry.key == MARKET:
-                self.inputs.publish(
-                    entry.name, holding.index if holding else EVERY_INSTRUMENT, entry.occurred_at, value
-                )
-
-    def _follow_action(self, action: ActionApplied) -> None:
-        """Follow a corporate action. In Tokyo, an ex-date begins while the last bar still waits for New York's."""
-        holding, waiting = self._desk.holdings[action.instrument], self.moments.bars
-        if holding in waiting and action.action == "dividend":
-            self._dividends.append(action)
-            return
-        if holding in waiting and action.action == "split":
-            waiting[holding] = waiting[holding].of_shares(action.old_shares / action.new_shares)
-        self.inputs.follow_action(action)
-
-    def _take(self, period: Closed, now: int, journal: Journal) -> None:
-        """Update the inputs with the bars of a period, and let the rules answer."""
-        inputs = self.inputs
-        for bars in inputs.rounds(period):
-            targets, k = [], None
-            try:
-                inputs.update(bars)
-                for timeframe, k, bar in bars if self._rules else ():
-                    is_asked = timeframe == inputs.timeframe and inputs.indicators.is_member[k]
-                    if is_asked and not self._is_idle[k] and (target := self._rules[k].answer(bar)):
-                        targets.append(target)
-            except Exception as error:
-                error.add_note(self._where(period, k))
-                raise
-            if targets:
-                self._state(sorted(targets, key=lambda each: each.instrument), now, journal)
 
     def _rebalance(self, portfolio: Portfolio, period: Closed, now: int, journal: Journal) -> None:
         try:
             targets = portfolio.answer(period)
-        except Exception as error:
-            error.add_note(self._where(period, None))
+        except (Exception, SystemExit) as error:
+            self._locate(error, period, None)
             raise
         if targets is not None:
             self._state(targets, now, journal)
 
-    def _where(self, period: Closed, k: int | None) -> str:
+    def _locate(self, error: BaseException, period: Closed, k: int | None) -> None:
         name = "" if k is None else f" of {self._desk.listed[k].name}"
-        return f"The strategy failed on the bar{name} that opened at {moment(period[0][1].start * NS_PER_S)} UTC."
-
-    def _follow_rolls(self) -> None:
-        for new in [each for each in self._successors if NOT_CURRENT not in each.constraints]:
-            old = self._desk.predecessors[new.name]
-            self._successors.remove(new)
-            self._is_idle[old.index], self._is_idle[new.index] = True, False
-            self.inputs.follow_roll(old.index, new.index, spread_of(old, new))
-            self._rules[new.index].take_over(self._rules[old.index], spread_of(old, new))
+        locate(error, self.file, f"on the bar{name} that opened at {moment(period[0][1].start * NS_PER_S)} UTC")
 
     def _state(self, targets: list[Target], now: int, journal: Journal) -> None:
         book, seq, portfolio = self._desk.book.name, self._desk.seq, self._portfolio
@@ -135,3 +113,112 @@ class StrategyHost:
                 tolerance_pct=portfolio.definition.tolerance_pct if portfolio else None,
             )
         )
+
+    def follow(self, entry: Event, events: Sequence[Event]) -> Sequence[Event]:
+        """Follow corporate actions, published numbers and history. Return what an operator should know."""
+        if type(entry) is ActionTaken:
+            for action in events:
+                if isinstance(action, ActionApplied):
+                    self.inputs.follow_action(entry, action)
+        elif type(entry) is SeriesPublished or type(entry) is FundingSettled:
+            self.inputs.published.record(entry)
+        elif type(entry) is HistoryGiven:
+            is_refused = any(type(each) is AlertRaised and each.refuses for each in events)
+            if entry.series and not is_refused and (problem := adopt(self.inputs, entry.series)):
+                self._warnings.append(f"{problem}, so {self.file} warms up on live bars")
+        elif self._checks_series and type(entry) is TargetsStated:
+            self._checks_series = False
+            if missing := ", ".join(self.inputs.published.missing()):
+                self._warnings.append(
+                    f"{self.file} has no value of the series {missing} yet; check its name, or send one"
+                )
+        return self._warned() if self._warnings else ()
+
+    def _warned(self) -> list[Event]:
+        book, now, text = self._desk.book.name, self._desk.now, ". ".join(self._warnings)[:MAX_NOTE_CHARS]
+        id, self._warnings = f"{book}/warning/{self._desk.seq}", []
+        return [StrategyWarned(id=id, key=book, book=book, occurred_at=now, observed_at=now, text=text)]
+
+    # Futures
+
+    def _note_rolls(self, rolled_into: list[str]) -> None:
+        """Work out whose rules are asked. That of a future which is not traded yet is, unless it reads the position."""
+        desk, reads_position = self._desk, self.inputs.graph.reads("position")
+        self._rolled_into = [name for name in rolled_into if name in desk.predecessors]
+        self._successors = [desk.holdings[name].index for name in desk.predecessors if name not in rolled_into]
+        """The futures that have not taken over yet. Their targets are not stated."""
+        self._asked: list[Rule | None] = [None] * len(desk.listed)
+        for each, rule in zip(desk.listed, self._rules, strict=False):
+            is_idle = each.instrument.roll_to in rolled_into or (reads_position and each.index in self._successors)
+            if each.instrument.traded and each.lead is each and not is_idle:
+                self._asked[each.index] = rule
+
+    def _follow_rolls(self) -> list[Rule | None]:
+        """Let the futures that have become current take over, and return the rules to ask."""
+        for new in map(self._desk.listed.__getitem__, self._successors):
+            if NOT_CURRENT not in new.constraints:
+                old = self._desk.predecessors[new.name]
+                self._note_rolls([*self._rolled_into, new.name])
+                self.inputs.follow_roll(old.index, new.index, spread := spread_of(old, new))
+                if self._rules[new.index].take_over(self._rules[old.index], spread):
+                    self._warnings.append(
+                        f"{self.file} takes its `state` from {old.name}; prices in it are off by {-spread:+g}"
+                    )
+        return self._asked
+
+    # Snapshots
+
+    @property
+    def _rule_of(self) -> dict[str, Rule]:
+        return dict(zip(self._desk.holdings, self._rules, strict=False))
+
+    @property
+    def _owners(self) -> dict[str, Rule | Portfolio]:
+        """Whatever has declared state."""
+        return {"": self._portfolio} if self._portfolio else {**self._rule_of}
+
+    def saved(self) -> SavedStrategy:
+        """Return the state, to be encoded at once. Raises BookError if what the strategy declares cannot be saved."""
+        save = declared_state.save
+        return SavedStrategy(
+            inputs=self.inputs.saved(),
+            memories={name: rule.memory for name, rule in self._rule_of.items()},
+            schedule=self._portfolio.schedule if self._portfolio else Schedule(),
+            states={key: {name: save(x) for name, x in each.state.items()} for key, each in self._owners.items()},
+            rolled_into=self._rolled_into,
+            warnings=self._warnings,
+            checks_series=self._checks_series,
+        )
+
+    def restore(self, saved: SavedStrategy) -> None:
+        """Continue from a state."""
+        self.inputs.restore(saved.inputs)
+        self._note_rolls(saved.rolled_into)
+        self._warnings, self._checks_series = saved.warnings, saved.checks_series
+        if self._portfolio:
+            self._portfolio.schedule = saved.schedule
+        for name, rule in self._rule_of.items():
+            rule.memory = saved.memories.get(name, rule.memory)
+        defaults, defined = self.inputs.arguments, self.definition.function.__globals__
+        for key, each in self._owners.items():
+            states = saved.states.get(key, {}).items()
+            each.state |= {name: declared_state.restored(x, defaults[name], defined) for name, x in states}
+
+    def continue_from(self, old: StrategyHost) -> None:
+        """Take what still applies from the strategy that the book ran under its earlier settings.
+
+        Unchanged indicators stay warm. A function that keeps its name also keeps `last` and the state that it declares
+        alike. A portfolio rebalances with the next bar if its weights or their sizes may differ.
+        """
+        before, book, saved = old._desk.book, self._desk.book, unpack(pack(old.saved()), SavedStrategy)
+        saved.checks_series = self._checks_series
+        if any(getattr(before, name) != getattr(book, name) for name in ("strategy", "instruments", "cash", "risk")):
+            saved.schedule = Schedule()
+        if strategy_of(before) != strategy_of(book):
+            saved.schedule, was, now = Schedule(), old.inputs.arguments, declared_state.declared(self.inputs.arguments)
+            saved.memories = {name: rule.memory_after_edit() for name, rule in old._rule_of.items()}
+            kept = [name for name in declared_state.declared(was) if declared_state.is_alike(was[name], now.get(name))]
+            saved.states = {key: {name: each[name] for name in kept} for key, each in saved.states.items()}
+        if old.definition.name != self.definition.name:
+            saved.memories, saved.states = {}, {}
+        self.restore(saved)

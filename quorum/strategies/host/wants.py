@@ -10,6 +10,7 @@ import numpy as np
 from quorum.agents.series.define import REMOVE, Want
 from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
+from quorum.strategies.host.errors import AnswerError
 
 MAX_MINUTES = 10_000_000
 MAX_LEGS = 50
@@ -17,27 +18,24 @@ _PRICE = MIN_PRICE, MAX_PRICE, "a price above 0"
 _PERCENT = 100 * MIN_PRICE, 99.999999, "above 0 and below 100"
 _BOUNDS = {
     "stop": _PRICE,
-    "target": _PRICE,
+    "take_profit": _PRICE,
     "limit": _PRICE,
     "minutes": (MIN_PRICE, MAX_MINUTES, f"above 0 and at most {MAX_MINUTES:,}"),
     "trigger": _PRICE,
     "bars": (1, MAX_MINUTES, "a whole number from 1 on"),
     "stop_pct": _PERCENT,
-    "target_pct": (100 * MIN_PRICE, 10_000, "above 0 and below 10,000"),
+    "take_profit_pct": (100 * MIN_PRICE, 10_000, "above 0 and below 10,000"),
     "trail_pct": _PERCENT,
 }
 """The terms of a `Want` in its order, each with its lowest and its highest value, and those in words."""
-_REMOVABLE = "stop", "target", "trail_pct"
-
-
-class AnswerError(ValueError):
-    """A strategy has returned something that it may not."""
+_NO_TERMS = Want(0.0)[1:]
+_REMOVABLE = "stop", "take_profit", "trail_pct"
 
 
 def checked(answer: Any) -> Want:
     """Return a number or a `Want` as a `Want` of floats; numpy's numbers count too. Raises AnswerError."""
     if type(answer) is float:
-        return Want(answer)
+        return Want._make((answer, *_NO_TERMS))
     fields: tuple[Any, ...] = answer if type(answer) is Want else Want(answer)
     position, *terms, reason = fields
     if not (isinstance(position, float | Real | np.bool_) and isinstance(reason, str)):
@@ -47,7 +45,9 @@ def checked(answer: Any) -> Want:
         )
     for n, (name, (low, high, words)) in enumerate(_BOUNDS.items()):
         if (term := terms[n]) is not None:
-            if not (low <= term <= high or (term == REMOVE and name in _REMOVABLE)):
+            if not (
+                (isinstance(term, (float, Real)) and low <= term <= high) or (term == REMOVE and name in _REMOVABLE)
+            ):
                 raise AnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
             terms[n] = float(term)
     want = Want._make((float(position), *terms, reason))
@@ -57,13 +57,13 @@ def checked(answer: Any) -> Want:
 
 
 def _contradiction(want: Want) -> str:
-    if (want.stop and want.stop_pct) or (want.target and want.target_pct):
+    if (want.stop and want.stop_pct) or (want.take_profit and want.take_profit_pct):
         return "a level both as a price and in percent; give one of them"
     if want.trigger and not want.position:
         return "FLAT with a `trigger`; to leave at a worse price, set a `stop`"
     if want.bars and (want.bars % 1 or not (want.limit or want.trigger)):
         return f"bars={want.bars:g}; give a whole number, and only beside a `limit` or a `trigger`"
-    is_unreachable = want.position < 0.0 and (want.target_pct or 0.0) > _PERCENT[1]
+    is_unreachable = want.position < 0.0 and (want.take_profit_pct or 0.0) > _PERCENT[1]
     return "a target_pct of 100 or more for a short position; give less" if is_unreachable else ""
 
 
@@ -75,12 +75,12 @@ def leg_of(want: Want, shares: float, *, reduces: bool = False) -> Leg:
         return value and (0.0 if value == REMOVE else float(f"{value / shares:.14g}"))
 
     levels = None
-    if want.stop or want.target or want.stop_pct or want.target_pct or want.trail_pct:
+    if want.stop or want.take_profit or want.stop_pct or want.take_profit_pct or want.trail_pct:
         levels = Levels(
             stop=price(want.stop),
             stop_pct=want.stop_pct,
-            take_profit=price(want.target),
-            take_profit_pct=want.target_pct,
+            take_profit=price(want.take_profit),
+            take_profit_pct=want.take_profit_pct,
             trail_pct=want.trail_pct and max(want.trail_pct, 0.0),
         )
     return Leg(size=want.position, limit=price(want.limit), trigger=price(want.trigger), reduces=reduces, levels=levels)

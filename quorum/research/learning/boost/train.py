@@ -6,19 +6,21 @@ trades live with the last model.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from hashlib import sha256
 from typing import NamedTuple
 
 import lightgbm
 import numpy as np
 
-from quorum.agents.common.frame import Floats, Frame
+from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
+from quorum.agents.series.define import Bar
+from quorum.archive.reader.archive import Archive
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
 from quorum.research.learning.card import Metric
 from quorum.schemas.errors import ArchiveError
-from quorum.strategies.model.features import FEATURES, FeatureRows, complete
+from quorum.strategies.features import FEATURES, FeatureRows
 
 MIN_ROWS = 200
 """Fewest examples in a period."""
@@ -67,12 +69,13 @@ class Period(NamedTuple):
     predicted_bps: Floats
 
 
-def examples_of(features: FeatureRows, frames: Iterable[Frame], horizon_bars: int) -> Examples:
+def examples_of(features: FeatureRows, archive: Archive, horizon_bars: int) -> Examples:
     """Return each bar's features with the return of its instrument over the next bars."""
-    rows = np.concatenate([complete(features.advance(frame)) for frame in frames])
+    rows = features.table(archive)
+    instruments = rows[:, Bar._fields.index("instrument")]
     later, prices = np.full(len(rows), -1), {}
-    for instrument in np.unique(rows[:, b.INSTRUMENT]):
-        own = np.flatnonzero(rows[:, b.INSTRUMENT] == instrument)
+    for instrument in np.unique(instruments):
+        own = np.flatnonzero(instruments == instrument)
         later[own[:-horizon_bars]] = own[horizon_bars:]
         prices[int(instrument)] = float(rows[own[0], b.CLOSE])
     now, then = rows[later >= 0], rows[later[later >= 0]]

@@ -1,0 +1,43 @@
+"""Computes indicators as columns beside a table of bars, with the code that a strategy runs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats
+from quorum.agents.series.dates import BarMaker
+from quorum.agents.series.define import Series
+from quorum.agents.series.graph import Graph
+from quorum.agents.series.streaming import Indicators
+from quorum.agents.state.trading import Candle
+
+
+class Columns:
+    """Follows the bars of one instrument, in one timeframe. Each call continues where the last one ended."""
+
+    def __init__(self, bar_s: int, series: Mapping[str, Series]) -> None:
+        """Raise TypeError or ValueError unless each series is a single number that follows from those bars."""
+        graph = Graph([""], bar_s)
+        self.inputs = {name: graph.number(name, each, 0) for name, each in series.items()}
+        if graph.timeframes[1:] or graph.reads("member", "tone", "published", "position") or graph.dividends:
+            raise ValueError("an indicator may read only the candles of one instrument and timeframe")
+        self.indicators, self._maker, self._bar_s = Indicators(graph), BarMaker(0, None, bar_s), bar_s
+
+    def __call__(self, bars: Floats) -> dict[str, Floats]:
+        """Return the columns for rows of open, high, low, close, volume and opening time in s; NaN while warming up.
+
+        Raises whatever an indicator raises.
+        """
+        indicators, table = self.indicators, np.empty((len(bars), len(self.inputs)))
+        values, slots = indicators.values, [indicators.slot(each, 0) for each in self.inputs.values()]
+        for i, (*prices, start) in enumerate(bars.astype(np.float64).tolist()):
+            indicators.update([(0, 0, self._maker.make(Candle(int(start), int(start) + self._bar_s, *prices)))])
+            table[i] = [values[slot] for slot in slots]
+        return dict(zip(self.inputs, table.T, strict=True))
+
+
+def column_of(series: Series, bars: Floats, bar_s: int) -> Floats:
+    """Return an indicator's value after each of some bars. See `Columns`."""
+    return Columns(bar_s, {"indicator": series})(bars)["indicator"]

@@ -1,0 +1,42 @@
+"""Computes the rows that a book's `@model` would receive, to train it on."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats
+from quorum.agents.series.define import Bar
+from quorum.archive.reader.archive import Archive
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.strategies.host.errors import as_book_error
+from quorum.strategies.host.inputs import Parameters
+from quorum.strategies.host.loading import load_file, rule_in
+from quorum.strategies.host.models import feature_names
+from quorum.strategies.host.playback import Playback
+from quorum.strategies.host.published import require_series
+
+FEATURES = slice(len(Bar._fields), None)
+"""A row has the fields of `Bar`, and then the features."""
+
+
+class FeatureRows:
+    """The features of a model, whose files need not exist."""
+
+    def __init__(self, book: Book, code: Code) -> None:
+        """Run the model's file. Raises BookError if that fails, or if the model does not fit the book."""
+        with as_book_error(code.file):
+            self._playback = Playback(book, Parameters.of(rule_in(code, load_file(code)), book))
+            self._file, self.inputs = code.file, self._playback.inputs
+            self.names = tuple(feature_names(self.inputs))
+
+    def table(self, archive: Archive) -> Floats:
+        """Return a row for each bar on which all features have a value. Raises QuorumError."""
+        playback, inputs = self._playback, self.inputs
+        if inputs.graph.series:
+            require_series(inputs.graph, inputs.read, next(archive.frames()))
+        rows = ((*bar, *playback.values(bar)) for bar in playback.play(archive.frames(), archive.corporate_actions()))
+        with as_book_error(self._file):
+            table = np.fromiter(rows, np.dtype((np.float64, len(Bar._fields) + len(self.names))))
+        complete: Floats = table[~np.isnan(table).any(axis=1)]
+        return complete

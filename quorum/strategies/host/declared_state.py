@@ -1,0 +1,104 @@
+"""Saves the state that a strategy declares as the default of a parameter, such as a record or a fitted model.
+
+A record of numbers is saved as those. Anything else is pickled. Loading a pickle runs code, and a snapshot may come
+from a topic or a run's folder, so each pickle is signed with a key that stays in this user's trust folder. Several
+machines share one through QUORUM_STATE_KEY.
+"""
+
+from __future__ import annotations
+
+import hmac
+import pickle
+import secrets
+from collections.abc import Mapping
+from contextlib import suppress
+from functools import cache, reduce
+from inspect import isroutine
+from io import BytesIO
+from pathlib import Path
+from types import FunctionType, ModuleType
+from typing import Any
+
+from quorum.agents.series.graph import Input, is_record
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.files.trust import trust_folder
+from quorum.schemas.errors import BookError
+from quorum.strategies.host.errors import USER_MODULE
+from quorum.strategies.host.history import Histories
+
+Saved = list[bool | int | float] | bytes
+SIGNATURE_BYTES = 32
+_CONSTANT = int | float | str | bytes | tuple | frozenset | range | type | ModuleType | None
+
+
+def declared(arguments: Mapping[str, object]) -> dict[str, Any]:
+    """Return the arguments that are state: a named tuple, and every object that can change."""
+    own = {name: each for name, each in arguments.items() if not isinstance(each, Input | Histories)}
+    if sum(map(is_record, own.values())) > 1:
+        raise TypeError("it has two named tuples as parameters; keep all that state in one")
+    return {name: x for name, x in own.items() if is_record(x) or not (isinstance(x, _CONSTANT) or isroutine(x))}
+
+
+def has_state(answer: tuple[Any, ...], record: object) -> bool:
+    """Return whether a tuple is the pair of an answer and a new record of the state."""
+    return [type(each) for each in answer[1:]] == [type(record)]
+
+
+def is_alike(one: Any, other: Any) -> bool:
+    """Return whether an edited file declares the same state: a record with the same fields, or an equal object."""
+    return bool(one._fields == other._fields if is_record(one) and is_record(other) else save(one) == save(other))
+
+
+def save(state: Any) -> Saved:
+    """Encode a state. Raises BookError if it cannot be pickled."""
+    if is_record(state) and all(type(each) in (bool, int, float) for each in state):
+        return list(state)
+    try:
+        _Pickler(data := BytesIO()).dump(state)
+    except (pickle.PicklingError, TypeError, AttributeError) as error:
+        raise BookError(f"the strategy's state cannot be saved ({error}); keep only what can be pickled") from None
+    return _signature(data.getvalue()) + data.getvalue()
+
+
+def restored(saved: Saved, default: Any, defined: Mapping[str, object]) -> Any:
+    """Decode a state, with the classes that its file has `defined`. Raises BookError unless this user has saved it."""
+    if not isinstance(saved, bytes):
+        return default._make(saved)
+    signature, data = saved[:SIGNATURE_BYTES], saved[SIGNATURE_BYTES:]
+    if not hmac.compare_digest(signature, _signature(data)):
+        raise BookError(
+            "the strategy's state was saved on another machine, and is not loaded because it could run code"
+        )
+
+    class Unpickler(pickle.Unpickler):
+        def persistent_load(self, pid: str) -> object:
+            name, *inner = pid.split(".")
+            return reduce(getattr, inner, defined[name])
+
+    return Unpickler(BytesIO(data)).load()
+
+
+class _Pickler(pickle.Pickler):
+    def persistent_id(self, obj: object) -> str | None:
+        """Refer to a file's own classes and functions by name, since each run of the file makes new ones."""
+        if isinstance(obj, type | FunctionType) and str(obj.__module__).startswith(USER_MODULE):
+            return None if "<" in obj.__qualname__ else obj.__qualname__
+        return None
+
+
+def _signature(data: bytes) -> bytes:
+    key = VARIABLES.get("QUORUM_STATE_KEY", "").encode() or _key(trust_folder() / "state-key")
+    return hmac.digest(key, data, "sha256")
+
+
+@cache
+def _key(file: Path) -> bytes:
+    """Return the key, which is created at its first use. In a read-only folder, it lasts as long as this process."""
+    new = secrets.token_bytes(SIGNATURE_BYTES)
+    with suppress(OSError):
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        file.touch(mode=0o600, exist_ok=False)
+        file.write_bytes(new)
+    with suppress(OSError):
+        return file.read_bytes() or new
+    return new

@@ -1,0 +1,78 @@
+"""Puts the errors of a user's code into words."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from traceback import walk_tb
+
+from quorum.connectors.environment import VARIABLES
+from quorum.schemas.errors import BookError, QuorumError, StoppedError
+from quorum.schemas.fields import as_name
+
+USER_MODULE = "quorum_strategy_"
+"""How the module name of a user's file begins."""
+SHORTEST_SECRET = 8
+
+
+class AnswerError(QuorumError):
+    """A strategy or a risk file has returned something that it may not."""
+
+    exit_code = StoppedError.exit_code
+
+
+def described(error: BaseException) -> str:
+    """Return an error with its line in the user's file, without addresses, keys, or a library's pages of advice."""
+    text = "it needs too much memory" if isinstance(error, MemoryError) else str(getattr(error, "msg", None) or error)
+    for name, value in VARIABLES.items():
+        if len(value) >= SHORTEST_SECRET and re.search("KEY|SECRET|TOKEN|PASS", name.upper()):
+            text = text.replace(value, f"${name}")
+    if not text or not isinstance(error, TypeError | ValueError | SyntaxError | QuorumError):
+        text = f"{type(error).__name__}: {text}".removesuffix(": ")
+    return _line_of(error) + re.sub(r"://\S+", "://...", text.strip().partition("\n")[0])
+
+
+def for_topic(error: BaseException) -> str:
+    """Return an error for a topic. What a user's code has raised may hold any secret, so only its type is shown."""
+    raised = error.__context__ if isinstance(error, BookError) and error.__context__ else error
+    if line := _line_of(raised):
+        return f"{line}{type(raised).__name__}; `quorum strategy check` shows such errors in full"
+    return printable(described(error))
+
+
+def _line_of(error: BaseException) -> str:
+    """Return the last line of the user's file that an error has passed through, as a prefix."""
+    frames = walk_tb(error.__traceback__)
+    lines = [n for frame, n in frames if str(frame.f_globals.get("__name__")).startswith(USER_MODULE)]
+    line = lines[-1] if lines else error.lineno if isinstance(error, SyntaxError) else 0
+    return f"line {line}: " if line else ""
+
+
+def printable(text: str) -> str:
+    """Return a user's text as an event may hold it. The address of an object would differ in an audit."""
+    return as_name(re.sub(r" at 0x[0-9a-fA-F]+", "", text))
+
+
+def locate(error: BaseException, file: str, when: str) -> None:
+    """Add to an error in which file and when it was raised. Its traceback stays its own.
+
+    Raises AnswerError in place of a SystemExit, which would end the host as if all were well.
+    """
+    if isinstance(error, SystemExit):
+        raise AnswerError(f"{file}, {when}: {described(error)}; return an answer instead of exiting") from error
+    if isinstance(error, AnswerError):
+        error.args = (f"{file}, {when}: {error}",)
+    else:
+        error.add_note(f"{file} failed {when}.")
+
+
+@contextmanager
+def as_book_error(file: str) -> Iterator[None]:
+    """Turn whatever a user's file raises within the block into a BookError."""
+    try:
+        yield
+    except QuorumError:
+        raise
+    except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever the file raises
+        raise BookError(f"{file}: {described(error)}") from None

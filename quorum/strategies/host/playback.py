@@ -1,0 +1,76 @@
+"""Computes a strategy's inputs from recorded market data, without calling the strategy and without trading.
+
+Warm-ups, charts and training tables get their values here, so these are the values that the strategy sees.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from decimal import localcontext
+
+from quorum.agents.common.frame import Frame
+from quorum.agents.common.money import CONTEXT
+from quorum.agents.desk import Desk
+from quorum.agents.ingestion.corporate_actions import record_action
+from quorum.agents.ingestion.prices import record_row
+from quorum.agents.series.define import Bar
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionTaken
+from quorum.strategies.host.inputs import Inputs, Parameters
+from quorum.strategies.host.moments import Closed
+
+
+class Playback:
+    """Its methods yield each bar that the strategy would receive. At that point, `inputs` are as of that bar."""
+
+    def __init__(self, book: Book, parameters: Parameters) -> None:
+        """Raise as `Inputs` does."""
+        self.desk = Desk(book)
+        self.inputs = Inputs(self.desk, parameters)
+        self._closed: Closed = []
+        self._actions: list[ActionTaken] = []
+        """Those that are still to come, the latest first."""
+
+    def play(self, frames: Iterable[Frame], actions: Iterable[ActionTaken] = ()) -> Iterator[Bar]:
+        """Continue with more data, and with the corporate actions of its time. Raises whatever an indicator raises."""
+        desk = self.desk
+        self._actions = sorted(actions, key=lambda each: each.observed_at)[::-1]
+        for frame in frames:
+            desk.series = frame.series
+            for row in frame.rows():
+                if row[4] > desk.now:
+                    yield from self.wait_until(row[4])
+                holding = desk.listed[row[1]]
+                self._closed += [(holding, bar) for bar in record_row(desk, holding, row)]
+        yield from self.wait_until(desk.now)
+
+    def wait_until(self, time: int) -> Iterator[Bar]:
+        """End the present moment, and go through whatever is due before a time."""
+        if self._closed:
+            yield from self._take(self.desk.now)
+        while self._actions and self._actions[-1].observed_at < time:
+            taken = self._actions.pop()
+            if self.inputs.moments.due <= taken.observed_at:
+                yield from self._take(self.inputs.moments.due)
+            self._follow(taken)
+        if self.inputs.moments.due < time:
+            yield from self._take(self.inputs.moments.due)
+        self.desk.now = time
+
+    def values(self, bar: Bar) -> list[float]:
+        """Return the values of the parameters that are series, for the bar that was just yielded."""
+        indicators = self.inputs.indicators
+        return [indicators.values[indicators.slot(each, bar.instrument)] for each in self.inputs.read]
+
+    def _take(self, now: int) -> Iterator[Bar]:
+        inputs, closed, self._closed = self.inputs, self._closed, []
+        for period in inputs.periods(closed, now):
+            for bars in inputs.rounds(period):
+                inputs.update(bars, now)
+                yield from (bar for timeframe, _, bar in bars if timeframe == inputs.timeframe)
+
+    def _follow(self, taken: ActionTaken) -> None:
+        self.desk.now, holding = taken.observed_at, self.desk.holdings.get(taken.key)
+        with localcontext(CONTEXT):
+            if holding and (action := record_action(self.desk, holding, taken)):
+                self.inputs.follow_action(taken, action)

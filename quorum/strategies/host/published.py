@@ -1,0 +1,88 @@
+"""Keeps the newest number of each series from outside that a strategy reads. See docs/series.md."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from math import nan
+
+import numpy as np
+
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Frame
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.series.graph import ALL, OWN, Graph, Input
+from quorum.agents.series.quoted import QUOTED, of_quote
+from quorum.schemas.base import MARKET
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.strategies.host.errors import printable
+
+
+class Published:
+    """Takes numbers from events, from an archive and from quotes."""
+
+    def __init__(self, desk: Desk, defaults: Mapping[str, float | None]) -> None:
+        self._desk, self._defaults = desk, defaults
+        self.known: list[dict[str, tuple[int, float]]] = [{} for _ in desk.listed]
+        """By instrument and series: the time that its value is about, and that value."""
+        self._rows_read = dict.fromkeys(defaults, 0)
+        """Of each series in an archive. Reading rows again changes nothing, so this is not saved."""
+
+    def value(self, name: str, holding: Holding) -> float:
+        """Return an instrument's number of a series, else the default, else NaN."""
+        known = self.known[holding.index]
+        if name in QUOTED and (quote := holding.market.quote):
+            known[name] = quote[3], of_quote(name, quote)
+        value = known[name][1] if name in known else self._defaults[name]
+        return nan if value is None else float(value)
+
+    def missing(self) -> list[str]:
+        """Return the series of which no number is known."""
+        return [name for name in self._defaults if not any(name in each for each in self.known)]
+
+    def record(self, event: SeriesPublished | FundingSettled) -> None:
+        """Take a number, if the strategy reads it."""
+        holding = self._desk.holdings.get(event.key)
+        if event.name in self._defaults and (holding or event.key == MARKET):
+            value = event.rate if isinstance(event, FundingSettled) else event.reading
+            self.publish(event.name, holding.index if holding else EVERY_INSTRUMENT, event.occurred_at, value)
+
+    def read_archive(self, now: int) -> None:
+        """Take the numbers of an archive's series that were observed by now."""
+        for name, row in self._rows_read.items():
+            if (rows := self._desk.series.get(name)) is not None:
+                self._rows_read[name] = end = int(rows.observed_at.searchsorted(now, "right"))
+                for i in range(row, end):
+                    self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))
+
+    def publish(self, name: str, k: int, about: int, value: float) -> None:
+        """Take a number for one instrument or for `EVERY_INSTRUMENT`, unless one about a later time is known."""
+        for known in self.known if k == EVERY_INSTRUMENT else (self.known[k],):
+            if name not in known or about >= known[name][0]:
+                known[name] = about, value
+
+
+def require_series(graph: Graph, read: Iterable[Input], frame: Frame) -> None:
+    """Raise ArchiveError if an archive's frame lacks a series, or has none for an instrument that would wait for it."""
+    needed = np.zeros((len(graph.nodes), len(graph.instruments)), np.bool_)
+
+    def need(inputs: Iterable[Input], among: np.ndarray) -> None:
+        for each in inputs:
+            if each.instrument == OWN:
+                needed[each.node] |= among
+            elif each.instrument != ALL:
+                needed[each.node, each.instrument] = True
+
+    need(read, np.ones(len(graph.instruments), np.bool_))
+    for n, node in reversed(list(enumerate(graph.nodes))):
+        need(node.inputs, needed[n])
+        if node.kind != "published" or node.name in QUOTED:
+            continue
+        lacks = f"the archive has no series {node.name!r} for"
+        if (rows := frame.series.get(node.name)) is None:
+            others = f", only {printable(', '.join(sorted(frame.series)))}" if frame.series else ""
+            raise ArchiveError(f"{lacks} these instruments and this time{others}; add it with `quorum import series`")
+        if graph.series[node.name] is None and EVERY_INSTRUMENT not in rows.instrument:
+            for k in np.setdiff1d(np.flatnonzero(needed[n]), rows.instrument):
+                raise ArchiveError(
+                    f"{lacks} {frame.instruments[k]}; import it, or write series({node.name!r}, default=0)"
+                )

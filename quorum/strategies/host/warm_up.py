@@ -1,0 +1,93 @@
+"""Starts a strategy's inputs from the past. The strategy itself is first called on the next bar.
+
+The past may span years of bars of many instruments, with their series and dividends. So the operator's machine computes
+the inputs of a live book, and the journal carries the resulting numbers.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.agents.common.frame import Frame
+from quorum.agents.common.snapshot import unpack
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.actions import DELISTINGS, ActionTaken
+from quorum.strategies.host.errors import described
+from quorum.strategies.host.inputs import Inputs, Learned, SavedInputs
+from quorum.strategies.host.playback import Playback
+
+
+def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTaken], now: int) -> SavedInputs:
+    """Return the state of such inputs after data in the latest shares. Raises ValueError if an indicator fails."""
+    past = Playback(inputs.desk.book, inputs.parameters)
+    try:
+        deque(past.play(frames, [*_in_latest_shares(actions)][::-1]), 0)
+        deque(past.wait_until(now), 0)
+    except QuorumError:
+        raise
+    except Exception as error:  # noqa: BLE001 - whatever a user's indicator raises
+        raise ValueError(described(error)) from None
+    past.inputs.published.read_archive(now)
+    saved = past.inputs.saved()
+    for holding in past.desk.listed:  # a delisted instrument counts as never listed, so that its id can return
+        if any(at >= holding.market.priced_at for kind, at in holding.market.actions.items() if kind in DELISTINGS):
+            del saved.instruments[holding.name]
+    return saved
+
+
+def _in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
+    """Yield all actions but splits, the latest first, with their amounts per share from after all the splits."""
+    shares: dict[str, float] = {}
+    for each in reversed(actions):
+        if each.action == "split":
+            shares[each.key] = shares.get(each.key, 1.0) * each.per_share
+        else:
+            yield replace(each, per_share=each.per_share / shares.get(each.key, 1.0))
+
+
+def adopt(inputs: Inputs, series: bytes) -> str:
+    """Take what was `learned` for each instrument whose wait that shortens. Return why not, if it does not fit."""
+    own, trial = inputs.saved(), Inputs(inputs.desk, inputs.parameters)
+    try:
+        trial.restore(given := unpack(series, SavedInputs))
+        fits = given.bar_s == own.bar_s and all([*x.values] == inputs.graph.keys for x in given.instruments.values())
+    except (ValueError, msgspec.DecodeError):
+        fits = False
+    if not fits:
+        return "the history was computed for other settings"
+    past, waits, waits_after, problem = trial.saved(), inputs.bars_needed(), trial.bars_needed(), ""
+    for k, (name, mine) in enumerate(own.instruments.items()):
+        theirs = past.instruments[name]
+        for key, (about, value) in theirs.published.items():
+            if key not in mine.published or about > mine.published[key][0]:
+                mine.published[key] = about, value
+        if (waits_after[k], -_length(theirs)) < (waits[k], -_length(mine)):
+            if mine.shares == 1.0:
+                own.instruments[name] = _joined(inputs, theirs, mine)
+            else:
+                problem = f"the strategy counts {name} in shares from before a split, unlike the history"
+    inputs.restore(own)
+    return problem
+
+
+def _length(learned: Learned) -> int:
+    return sum(map(len, learned.history.values()))
+
+
+def _joined(inputs: Inputs, past: Learned, own: Learned) -> Learned:
+    """Return the past without the longer bars that are over, which a rule must not answer. The position stays."""
+    graph, now_s = inputs.graph, inputs.desk.now // NS_PER_S
+    held = {key: own.values[key] for key, node in zip(graph.keys, graph.nodes, strict=True) if node.kind == "position"}
+    bars = [bar for bar in (own.last, past.last) if bar and bar.start < now_s]
+    return replace(
+        own,
+        values=past.values | held,
+        last=max(bars, key=lambda bar: bar.start, default=None),
+        forming=own.forming | {length_s: bar for length_s, bar in past.forming.items() if bar and bar.end > now_s},
+        history=past.history,
+    )

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.common.authority import TOO_OLD, is_old
 from quorum.agents.common.levels import FARTHEST
 from quorum.agents.common.money import ZERO, exact, plain
+from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import Denial
 from quorum.agents.common.sizing import SIDE_OF, fill_timeout_s
 from quorum.agents.desk import Desk, Holding
@@ -21,6 +22,7 @@ from quorum.agents.goals import authors, progress
 from quorum.agents.goals.adoption import adopt
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
+from quorum.agents.orders.reconciliation import missing_entries
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.risk import decisions, permits
 from quorum.agents.risk.entries import try_out
@@ -40,8 +42,10 @@ def request(desk: Desk, event: TradeRequested) -> None:
     holding = desk.holdings.get(event.instrument)
     if (objection := _objection(desk, holding, event)) or holding is None:
         desk.refuse(f"nothing was traded for {event.operator}: {objection}")
-    else:
-        _judge(desk, holding, event, None)
+        return
+    if event.target == "flat" and (before := desk.predecessors.get(holding.name)):
+        holding = before if before.trade and before.trade.rolled else holding  # the position is on its way here
+    _judge(desk, holding, event, None)
 
 
 def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> str:
@@ -89,6 +93,7 @@ def _judge(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit 
     if not goes_ahead:
         holding.trade = trade
         return
+    _reject_unsent(desk, holding, Denial("a newer proposal takes its place"))
     permits.end_all(desk, holding, "a newer proposal takes its place")
     holding.goal = goal
     if consent and goal.entries:
@@ -201,12 +206,24 @@ def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
             permits.refuse(desk, holding, manual[1], Denial("withdrawn", value=event.operator))
             return
         if goal.request == event.request and any(leg.quantity > holding.held(leg.side) for leg in goal.entries):
+            _reject_unsent(desk, holding, Denial("withdrawn", value=event.operator))
             progress.drop_entries(holding)
             cancel_entries(desk, holding, "withdrawn")
             desk.touch(holding)
             return
     why = "it neither awaits confirmation nor has a working entry; to close a position, request `flat`"
     desk.refuse(f"request {event.request} was not withdrawn: {why}")
+
+
+def _reject_unsent(desk: Desk, holding: Holding, denial: Denial) -> None:
+    """Log the end of a manual trade that has no order yet, so that its request does not go unanswered."""
+    goal, position = holding.goal, holding.position.quantity
+    is_leaving = any(order.terms.role == "exit" for order in holding.orders.working.values())
+    if goal.request and position and not (goal.side or is_leaving or (holding.trade and holding.trade.ended_by)):
+        proposal = decisions.propose_exit(desk, holding, Terms("exit", -sign(position)))
+        decisions.log_rejection(desk, holding, proposal.id, denial, goal.request, ZERO)
+    for entry in missing_entries(holding)[0] if goal.request else ():
+        decisions.log_rejected_entry(desk, holding, entry, denial)
 
 
 # The end

@@ -26,6 +26,7 @@ _IN_WORDS: dict[Why, str] = {
     "limit exit": "its limit exit has closed the position",
     "exit": "one of the book's exits closes the position",
     "closed": "its position was closed, and it has no entry left",
+    "gone": "the instrument is not in the universe, is delisted, or expires",
     "passed": "its entry was rejected, because the price had passed its stop or its take-profit",
     "refused": "its entry was rejected",
     "manual": "after a manual trade, it must return something else before it enters again",
@@ -71,7 +72,9 @@ def drop_entries(holding: Holding) -> None:
 
 def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") -> None:
     """Give up an entry for good, with those above it. If it was to open the position, that ends its side."""
-    goal = holding.goal
+    goal, trade = holding.goal, holding.trade
+    if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
+        trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
     if not holding.reach(leg.side):
         give_up(desk, holding, leg.side, why)
         return
@@ -135,7 +138,7 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
         elif is_tried_once(holding, leg):
             drop_leg(desk, holding, leg)
         elif leg.quantity > held and (leg is goal.now or desk.constrained(holding, "stop", "close")):
-            leg.is_firm, leg.schedule = bool(trade and trade.rolled), None
+            leg.is_firm, leg.schedule, goal.sized_at = bool(trade and trade.rolled), None, 0
 
 
 def size_again(holding: Holding) -> None:
@@ -148,7 +151,7 @@ def size_again(holding: Holding) -> None:
 
 
 def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
-    """Do not buy back what a fee in the traded coin, dust or a write-off has taken."""
+    """Do not buy back what a fee in the traded coin, dust, a write-off or someone else has taken."""
     side, goal = 1 if before > ZERO else -1, holding.goal
     if not holding.held(side):
         give_up(desk, holding, side, "closed")
@@ -160,13 +163,23 @@ def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
         size_trims(holding)
 
 
+def follow_cash_out(desk: Desk, holding: Holding, side: int) -> None:
+    """End a position that a corporate action has paid out in cash. An entry that is still working opens a new one."""
+    if holding.reach(side):
+        holding.trade = None
+    else:
+        give_up(desk, holding, side, "closed")
+
+
 # Fills
 
 
 def follow_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None, before: Decimal) -> None:
     """Bring the goal and the trade up to date with a fill that has been booked. `before` is the earlier position."""
     side = 1 if fill.side == "buy" else -1
-    if before * side < ZERO:
+    if before * side < ZERO and order is None and holding.held(-side):  # the rest stays, with its stop
+        follow_adjustment(desk, holding, before)
+    elif before * side < ZERO:
         _reduced(desk, holding, -side, order, abs(before))
     if (lot := holding.orders.lots.get(fill.order)) and lot.held:
         _increased(desk, holding, fill, lot, max(before * side, ZERO))
@@ -181,7 +194,7 @@ def _reduced(desk: Desk, holding: Holding, side: int, order: Order | None, befor
             why: Why = "closed" if order is None else "stop" if order.terms.role == "stop" else "take-profit"
             give_up(desk, holding, side, why)
         elif order.terms.limit and order.terms.role == "exit" and goal.side == side:
-            _trimmed(desk, holding, trade, before)
+            _trimmed(desk, holding, trade, order, before)
         elif trade.rolled:
             return
         elif goal.now and goal.side == side and goal.now.quantity == held:
@@ -204,6 +217,8 @@ def _closed(desk: Desk, holding: Holding, side: int) -> None:
     goal.adds, goal.reached = sorted([*goal.reached, *goal.adds], key=lambda leg: leg.size), []
     if goal.side == side and (goal.request or not (goal.now or goal.adds)):
         give_up(desk, holding, side, "closed")
+    elif goal.side == side and all(leg.side != side for leg in goal.entries):  # nothing is left to reverse
+        give_up_all(desk, holding, "closed")
     elif goal.side == side:  # a constraint has closed it, so it is entered afresh once that is lifted
         size_again(holding)
 
@@ -221,12 +236,15 @@ def _is_abandoned(holding: Holding, trade: Trade, held: Decimal) -> bool:
     return is_recalled or holding.goal.side != trade.side
 
 
-def _trimmed(desk: Desk, holding: Holding, trade: Trade, before: Decimal) -> None:
+def _trimmed(desk: Desk, holding: Holding, trade: Trade, order: Order, before: Decimal) -> None:
     goal, held = holding.goal, holding.held(trade.side)
     if not held:
         give_up(desk, holding, trade.side, "limit exit")
         return
     trade.size *= float(held / before)
+    for leg in goal.trims:
+        if leg.limit == order.terms.limit and not order.open:  # an add may have left it more to close
+            state_levels(goal, leg.levels)
     for leg in [leg for leg in goal.trims if held <= leg.quantity < before]:
         goal.trims.remove(leg)
         state_levels(goal, leg.levels)
@@ -287,8 +305,9 @@ def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, shar
         trade.adds += 1
         if trade.managed and leg and leg.extra:
             trade.managed.adds += 1
-        if lot.stop and lot.stop.price and tightest(trade.side, trade.stop, lot.stop.price) != trade.stop:
-            trade.stops[fill.order] = lot.stop.price
+    stop = lot.stop.price if lot.stop and lot.held == fill.quantity else None
+    if stop and tightest(trade.side, trade.stop, stop) != trade.stop:
+        trade.stops[fill.order] = stop
     if trade.adds:
         trade.entry_offset *= exact(share_before)
 

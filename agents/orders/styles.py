@@ -56,7 +56,7 @@ def _give_up(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
     elif leg.has_filled and holding.held(leg.side):
         settle_for(holding, leg, holding.held(leg.side))
     else:
-        leg.is_firm, holding.wake_bar = False, holding.market.bars + 1
+        leg.is_firm, holding.goal.sized_at, holding.wake_bar = False, 0, holding.market.bars + 1
 
 
 def note_order(desk: Desk, holding: Holding, entry: Missing, max_notional: Decimal) -> Schedule:

@@ -12,9 +12,11 @@ from msgspec.structs import replace
 
 from quorum.agents.executor import log
 from quorum.agents.executor.state import sealed
+from quorum.agents.settings import continued
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import compare
 from quorum.testkit.venue.direct import DirectVenue
@@ -44,6 +46,7 @@ class Case(World):
     def order(self, name: str = "entry", **fields: Any) -> None:
         usual = {"instrument": BTC, "side": "buy", "quantity": D(2), "role": "entry", "approval": "a"}
         usual["order_type"] = "limit" if "limit_price" in fields else "market"
+        self.has_handwritten_orders = True
         self.orders.append(OrderRequested(**self.envelope(name) | usual | fields))
         self.run(1)
 
@@ -276,14 +279,27 @@ def test_a_trade_that_is_booked_days_later_does_not_count_for_todays_loss(price:
     assert "max_daily_loss" in case.last("third")
 
 
-def test_an_order_declared_lost_is_booked_and_protected_if_it_fills() -> None:
+def test_an_order_declared_lost_is_booked_if_it_fills_and_closed_if_no_goal_wants_it() -> None:
     case = Case()
     case.faults.inject("delayed", "place", seconds=40)
     case.want("long", max_quantity=D(2), stop_price=90.0)
     case.run(30)
     assert not case.working()
     case.run(60)
-    assert (case.booked(), case.stops()) == (Decimal(2), [(2, 90)])
+    assert [(each.side, each.quantity) for each in case.written(OrderFilled)] == [("buy", 2), ("sell", 2)]
+    assert (case.booked(), case.held(), case.stops()) == (0, 0, [])
+
+
+def test_a_lost_order_that_fills_beside_its_successor_leaves_the_goal_with_its_stop() -> None:
+    case = Case()
+    strategy, risk = replace(case.desk.book.strategy, rule="external"), replace(case.desk.limits, order_quantity=D(2))
+    case.desk = continued(case.desk, replace(case.desk.book, strategy=strategy, risk=risk))
+    case.faults.inject("delayed", "place", seconds=40)
+    target = Target(instrument=BTC, legs=(Leg(size=1.0, levels=Levels(stop=90.0)),))
+    case.tell(TargetsStated, "book", targets=(target,), saw=case.desk.seq)
+    case.run(120)
+    assert [each.side for each in case.written(OrderFilled)] == ["buy", "buy", "sell"]
+    assert (case.booked(), case.held(), case.stops()) == (2, 2, [(2, 90)])
 
 
 def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:

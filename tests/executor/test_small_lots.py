@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.execution import OrderCanceled, OrderRequested, PositionAdjusted
+from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested, PositionAdjusted
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import OrderReport, Placement, Refusal
@@ -172,7 +172,8 @@ def test_the_alert_about_a_refused_stop_says_how_much_is_closed() -> None:
     vars(case.venue)["place"] = capped
     case.buy_all().move(50_000, 60)
     assert case.written(DifferenceFound)[0].text.startswith("0.002 of the 0.012 held is being closed")
-    assert case.engine.position(BTC) == D("0.01")
+    sold = [each.quantity for each in case.written(OrderFilled) if each.side == "sell"]
+    assert sold == [D("0.002"), D("0.01")], "the desk closes the rest, as after any stop"
 
 
 @pytest.mark.parametrize(

@@ -96,6 +96,8 @@ class World:
         self.key = next(iter(self.markets))
         self.has_outsiders = self.has_transfers = False
         """Whether others may trade against the book's position, and whether money was paid in or out."""
+        self.has_handwritten_orders = False
+        """If so, the desk only books the fills. It would close a position that no goal of its own calls for."""
         self._changed: set[str] = set()
         self.opening = dict(engine.account.balances)
         self.orders: list[Request] = []
@@ -190,7 +192,8 @@ class World:
         for event in self.fills[self._journaled :]:
             self.record(event)
         self._journaled = len(self.fills)
-        self._decide(self.engine.clock())
+        if not self.has_handwritten_orders:
+            self._decide(self.engine.clock())
 
     def execute(self) -> None:
         """Let the executor, if it lives, do all that is due."""

@@ -137,8 +137,8 @@ class Checker:
         self._asked: dict[str, ConfirmationRequested] = {}
         self._confirmed: dict[str, ConfirmationRequested] = {}
         """By proposal, the confirmations that no approval has used."""
-        self._asking: set[tuple[str, str]] = set()
-        """The open breakers that ask for confirmation, each with its key."""
+        self.asking: dict[tuple[str, str], int] = {}
+        """By rule and key, the journal entry since which a breaker asks for confirmation."""
         self._requests: dict[str, TradeRequested] = {}
         self._realised = ZERO
         self._fills = self._now = 0
@@ -244,13 +244,14 @@ class Checker:
 
     def _halt(self, what: str, event: Event) -> None:
         if isinstance(event, BreakerTripped) and event.action in ("ask", "alert"):
-            self._asking |= {(event.rule, event.key)} if event.action == "ask" else set()
+            if event.action == "ask":
+                self.asking.setdefault((event.rule, event.key), event.seq)
             return
         key = event.key if isinstance(event, BreakerTripped) else self.book.name
         self.halts.append(Halt(what, key, event.observed_at, event.seq))
 
     def _lift(self, what: tuple[str, ...], event: Event) -> None:
-        self._asking.discard((what[0], event.key))
+        self.asking.pop((what[0], event.key), None)
         for halt in self.halts:
             if (
                 halt.end_seq is None
@@ -292,7 +293,7 @@ class Checker:
         request, consent = self._requests.get(approval.request), self._confirmed.pop(approval.proposal, None)
         is_needed = (most is not None and notional > most * SLACK) or (request and request.needs_confirmation)
         is_given = consent and consent.side == approval.side and approval.quantity <= consent.quantity
-        if not is_given and (is_needed or any(key in (name, self.book.name) for _, key in self._asking)):
+        if not is_given and (is_needed or any(key in (name, self.book.name) for _, key in self.asking)):
             self._report("unconfirmed", approval, name, f"nobody confirmed a trade of {notional:.2f}")
 
     def _on_widened(self, approval: StopApproved) -> None:

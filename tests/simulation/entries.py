@@ -117,7 +117,9 @@ class Entries:
             if name != approval.instrument and name.split("@")[0] == symbol and (held or is_entering):
                 yield f"the symbol is still held as {name}"
         able = {route.instrument: side * route.net_price for route in approval.routes if not route.excluded}
-        if approval.routes and able[approval.instrument] > min(able.values()):
+        if approval.routes and approval.instrument not in able:
+            yield "its venue was excluded"
+        elif approval.routes and able[approval.instrument] > min(able.values()):
             yield "another venue was cheaper"
 
 
@@ -134,6 +136,7 @@ def _ends(event: Event, first: Decision, checker: Checker) -> bool:
         or (
             isinstance(event, BreakerTripped)
             and event.action != "alert"
+            and checker.asking.get((event.rule, event.key), event.seq) > entry.seq  # else it was confirmed under it
             and event.key in (entry.instrument, entry.book)
         )
         or (isinstance(event, TradeWithdrawn) and event.request == entry.request)

@@ -59,4 +59,6 @@ def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[s
         if len(adds | {checker.decisions[event.id].first}) > book.exits.max_adds:
             yield "a position has more adds than max_adds"
     elif checker.has_one_size and entries[-1].filled == entries[-1].request.quantity:
-        yield "a position grows although its entry was complete"
+        exits = (each for each in orders if each.request.role == "exit" and not each.request.exit_kind)
+        if not any(fill.seq > entries[-1].request.seq for each in exits for fill in each.fills):  # despite its cancel
+            yield "a position grows although its entry was complete"

@@ -54,7 +54,7 @@ CHANGED = ("order_pct", "max_position_pct", "max_exposure_pct")
 """Risk limits that operators change during a run."""
 LATENCIES_MS = (0, 0, 100, 100, 1_000, 5_000, 30_000, 60_000)
 STYLES: tuple[Style, ...] = ("market", "limit", "post_only", "post_only", "limit")
-"""What a seed draws from. Another length or order would change the recorded books and the pinned seeds."""
+"""What a seed draws from. Another length or order would change the pinned seeds."""
 MODELS = ("m0", "m1", "m2")
 INPUTS = {ClockTicked, BacklogFound, *(kind for topic in TOPICS if topic.is_input for kind in topic.events)}
 """Event types that have their own sequence number in the journal."""

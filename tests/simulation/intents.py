@@ -4,7 +4,8 @@ The expected side follows from the documentation: the rule is long while the fas
 slow one (the mean of n closes, then weights of 2 / (n + 1); valid after `ema_slow` bars), a vote is valid for
 `bias_ttl_min`, and the table of modes combines the two. Averages that differ by less than rounding count as no signal.
 A call is answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new
-proposal must follow. An operator's `flat` answers it too. Only instruments whose market data are all bars are checked.
+proposal must follow. An operator's `flat` answers it too, and so does the stop or take-profit of a position on its
+side. Only instruments whose market data are all bars are checked.
 """
 
 from __future__ import annotations
@@ -50,6 +51,7 @@ class Call:
     confidence: float = 0.0
     side: int = 0
     answered: bool = False
+    is_kept_flat: bool = False
     free_bars: int = 0
     """Number of bars since nothing prevents a proposal."""
     seen_at: int = 0
@@ -75,7 +77,7 @@ class Intents:
             if isinstance(event, TradeApproved):
                 self._calls[event.instrument].followed = False
         elif instrument := checker.kept_flat_by(event):
-            self._calls[instrument].answered = True
+            self._calls[instrument].answered = self._calls[instrument].is_kept_flat = True
         elif isinstance(event, BarClosed):
             self._on_bar(event, self._calls[event.key], checker)
         elif isinstance(event, TradeTicked | QuoteTicked):
@@ -115,11 +117,14 @@ class Intents:
         if not isinstance(event, OrderFilled | OrderCanceled | OrderExpired | OrderRejected):
             return
         order = checker.orders.get(event.order)
+        if order and order.request.protects and isinstance(event, OrderFilled):
+            call = self._calls[order.request.instrument]
+            call.answered |= call.side == -order.sign  # the position may be older than the call
         if order is None or order.request.role != "entry" or (order.decision and order.decision.approval.adds_to):
             return
         call = self._calls[order.request.instrument]
-        if call.side == order.sign:
-            parts = (other for other in checker.orders.values() if other.decision is order.decision)
+        if call.side == order.sign and not call.is_kept_flat:
+            parts = (other for other in checker.orders.values() if other.first is order.first)
             call.answered = isinstance(event, OrderFilled) or (call.answered and any(part.fills for part in parts))
 
     def _on_bar(self, bar: BarClosed, call: Call, checker: Checker) -> None:
@@ -147,7 +152,7 @@ class Intents:
         """Start a new call if the side has changed; a side that returns after a pause is the same call."""
         side = self._side(now, call)
         if side and side != call.side:
-            call.side, call.answered, call.free_bars = side, False, 0
+            call.side, call.answered, call.is_kept_flat, call.free_bars = side, False, False, 0
         return side
 
     def _average(self, close: float, call: Call) -> None:

@@ -29,7 +29,12 @@ def replayed(bars: Sequence[Bar], volume: float = LARGE, gap_after: int = 0, **b
         closed_at = opened_at + NS_PER_MIN
         rows.append(Row(closed_at, BAR, 0, opened_at, closed_at, (*bar, volume, float(NS_PER_MIN))))
     instrument = {"id": X, "lot_size": 1, "min_notional": 1, "shortable": book.pop("shortable", True)}
-    settings = {"name": "case", "instruments": [instrument], "features": {"ema_fast": 1, "ema_slow": 2}, **book}
+    settings = {
+        "name": "case",
+        "instruments": [instrument],
+        "features": {"ema_fast": 1, "ema_slow": 2, "atr": 2},
+        **book,
+    }
     return run(Scenario(0, parse_book(settings), frame_of(rows, (X,)), []))
 
 

@@ -29,14 +29,19 @@ def test_manual_trades_keep_to_the_limits_and_to_their_requests(seed: int) -> No
     scenario, events = came_of(seed)
     assert violations(scenario.book, events) == []
     by_id, causes = {event.id: event for event in events}, {event.cause for event in events}
-    decided, confirmed = {x.proposal for x in events if isinstance(x, TradeApproved | TradeRejected)}, set()
+    decided, confirmed = (
+        {x.request or x.proposal for x in events if isinstance(x, TradeApproved | TradeRejected)},
+        set(),
+    )
     for event in events:
-        if isinstance(event, TradeRequested | TradeWithdrawn | TradeProposed):
+        if isinstance(event, TradeRequested | TradeProposed):
             assert event.id in causes, "it was not answered"
+        elif isinstance(event, TradeWithdrawn):
+            assert any(each.seq == event.seq and each is not event for each in events), "it was not answered"
         elif isinstance(event, TradeConfirmed):
             asked = by_id[event.confirmation]
             assert isinstance(asked, ConfirmationRequested)
-            assert event.id in causes or asked.proposal in decided, "it was not answered"
+            assert event.id in causes or (asked.request or asked.proposal) in decided, "it was not answered"
             confirmed.add(asked.request)
         elif isinstance(event, ConfirmationRequested):
             assert decode(encode(event)) == event

@@ -74,7 +74,7 @@ def test_repeated_answers_with_new_timestamps_count_once() -> None:
     assert {finding.result for finding in judge(seen)} == {"kept"}
 
 
-def test_allows_a_fill_that_crosses_a_cancel() -> None:
+def test_a_fill_must_be_reported_before_the_end_of_its_order() -> None:
     class Crossed(Honest):
         def end(self, order: str, reason: str) -> None:
             entry = self.open.get(order)
@@ -82,7 +82,7 @@ def test_allows_a_fill_that_crosses_a_cancel() -> None:
             if entry is not None and entry.order_type == "limit" and entry.role == "entry" and entry.limit_price:
                 self.fill(entry, entry.quantity, entry.limit_price)
 
-    assert set(results(Crossed()).values()) == {"kept"}
+    assert {name for name, result in results(Crossed()).items() if result != "kept"} == {"life"}
 
 
 def test_a_venue_with_its_own_prices_breaks_no_requirement() -> None:

@@ -120,7 +120,7 @@ def _accepted_first(seen: Transcript) -> Iterator[Breach]:
 
 @_requirement("life")
 def _valid_transitions(seen: Transcript) -> Iterator[Breach]:
-    """An order is accepted once and ends once, with no answers after that."""
+    """An order is accepted once and ends once. All its fills are reported before its end."""
     for step in seen.steps:
         if (step.status, type(step.answer)) not in TRANSITIONS:
             yield step.breach(f"{type(step.answer).__name__}, but the order is {step.status}")

@@ -63,7 +63,7 @@ class Step(NamedTuple):
 
 @dataclass(eq=False)
 class Order:
-    """An order as the desk would see it. The desk ignores answers that its transitions do not allow."""
+    """An order and its answers. One that the contract does not allow leaves its status as it is."""
 
     request: OrderRequested
     scenario: str

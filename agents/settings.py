@@ -5,7 +5,7 @@ from __future__ import annotations
 from decimal import localcontext
 
 from quorum.agents.breakers import board, losses, markets, strategy
-from quorum.agents.breakers.timetable import NOT_CURRENT
+from quorum.agents.breakers.timetable import EXPIRING, NOT_CURRENT
 from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.changes import limits_with, surviving
 from quorum.agents.common.money import CONTEXT
@@ -89,9 +89,10 @@ def _adapt_holding(desk: Desk, holding: Holding, old: Book) -> None:
     requests.cancel_entries(desk, holding, "new settings")
     permits.end_all(desk, holding, "new settings")
     progress.size_again(holding)
-    # The timetable imposes its constraints again at the next decision.
+    # The timetable imposes its constraints again at the next decision. A roll that has begun is not undone.
+    lasting = (*_LASTING, EXPIRING) if holding.instrument.roll_to else _LASTING
     holding.constraints = {
-        name: x for name, x in holding.constraints.items() if x.source != "calendar" or name in _LASTING
+        name: x for name, x in holding.constraints.items() if x.source != "calendar" or name in lasting
     }
     if holding.name not in desk.predecessors:
         holding.constraints.pop(NOT_CURRENT, None)

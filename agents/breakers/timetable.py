@@ -28,8 +28,10 @@ def follow_timetable(desk: Desk, holding: Holding) -> None:
     if instrument.expiry:
         before = desk.predecessors.get(holding.name)
         keep_flat(holding, NOT_CURRENT, is_on=before is not None and not is_left(desk, before))
-        keep_flat(holding, EXPIRING, is_on=now >= instrument.closes_at)
-        desk.wake(instrument.closes_at if now < instrument.closes_at else NEVER, holding)
+        if now >= instrument.closes_at:
+            keep_flat(holding, EXPIRING)
+        if now < instrument.closes_at or (holding.orders.working and now < instrument.expires_at):
+            desk.wake(instrument.closes_at if now < instrument.closes_at else instrument.expires_at, holding)
     if desk.book.strategy.flat_before_close_min:
         start, end = flat_span(desk, holding)
         keep_flat(holding, DAY_IS_ENDING, is_on=now >= start)
@@ -52,7 +54,10 @@ def is_gone(holding: Holding) -> bool:
 
 def is_left(desk: Desk, future: Holding) -> bool:
     """Return whether a future's time has come, and the book neither holds it nor can come to hold it."""
-    return desk.now >= future.instrument.closes_at and not (future.reach(1) or future.reach(-1))
+    if desk.now >= future.instrument.expires_at:  # an entry that the venue has not ended can no longer fill
+        return not future.position.quantity
+    is_due = desk.now >= future.instrument.closes_at or EXPIRING in future.constraints
+    return is_due and not (future.reach(1) or future.reach(-1))
 
 
 def flat_span(desk: Desk, holding: Holding) -> tuple[int, int]:

@@ -17,7 +17,7 @@ def is_locked(desk: Desk, holding: Holding) -> bool:
     if trading.goal.request or trading.reach(1) or trading.reach(-1):
         return False
     awaits_vote = signal.spent_side and desk.book.strategy.mode != "advisory" and not desk.book.votes_on_weights
-    return bool(awaits_vote or (signal.stated and signal.stated.is_spent))
+    return bool(awaits_vote or (signal.stated and signal.stated.is_spent and trading.ending.side))
 
 
 def unlock(desk: Desk, event: UnlockRequested) -> None:
@@ -29,11 +29,10 @@ def unlock(desk: Desk, event: UnlockRequested) -> None:
     desk.alert("info", f"{event.operator} lets the strategy enter {event.instrument} again without a new signal")
     signal, holding, stated = lead.signal, lead.trading, lead.signal.stated
     signal.spent_side, signal.is_vote_followed = 0, False
-    if stated and stated.is_spent:
-        holding.ending = Ending(desk.seq)
-        if stated.unit == "weight" or not desk.book.strategy.is_hosted:
-            stated.is_spent = False
-            authors.return_to_strategy(desk, holding)
+    holding.ending = Ending(desk.seq)
+    if stated and stated.is_spent and (stated.unit == "weight" or not desk.book.strategy.is_hosted):
+        stated.is_spent = False
+        authors.return_to_strategy(desk, holding)
     desk.touch(holding)
 
 
@@ -44,7 +43,13 @@ def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> s
         return TOO_OLD
     if holding.goal.request:
         return f"{holding.name} has a manual trade; request `flat` first, and wait until the position is closed"
-    return "" if is_locked(desk, holding) else f"no lock keeps the strategy out of {event.instrument}"
+    ending = holding.trading.ending
+    is_reversal_locked = ending.why == "refused" and holding.trading.held(-ending.side)
+    return (
+        ""
+        if is_reversal_locked or is_locked(desk, holding)
+        else f"no lock keeps the strategy out of {event.instrument}"
+    )
 
 
 def _not_traded(desk: Desk, instrument: str) -> str:

@@ -8,7 +8,7 @@ from typing import Literal, cast
 import msgspec
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.decisions import Checked, Target, TradeRejected
+from quorum.schemas.events.decisions import Checked, TradeRejected
 
 Reason = Literal[
     "breaker",
@@ -18,10 +18,7 @@ Reason = Literal[
     "no exchange rate",
     "volatility is not measured yet",
     "the price stands still",
-    "waiting for the other venues' bars",
     "waiting for an exit to make room",
-    "waiting for the vote",
-    "the old position is still closing",
     "the position has changed since",
     "new settings",
     "the instrument is closing",
@@ -37,7 +34,6 @@ Reason = Literal[
     "too close to liquidation",
     "too small",
     "risk rule",
-    "risk rule failed",
     "not shortable",
     "not the current contract",
     "not in the universe",
@@ -52,14 +48,10 @@ Reason = Literal[
     "another request awaits confirmation",
     "withdrawn",
     "vetoed",
-    "already long",
-    "already short",
     "already flat",
 ]
 """Why risk rejects a trade."""
-WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
-WAITING_FOR_VOTE: Reason = "waiting for the vote"
 DAY_IS_ENDING: Reason = "the trading day is ending"
 NO_MEMBER: Reason = "not in the universe"
 NOT_SHORTABLE = "its short is left out, since the instrument is not shortable"
@@ -74,7 +66,6 @@ EXIT_BARS = 3
 """Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
 RETRY_S = 3600
 """Seconds until a trade is proposed again after a rejection that may pass with time."""
-ALREADY: dict[Target, Reason] = {"long": "already long", "short": "already short", "flat": "already flat"}
 
 
 class Denial(msgspec.Struct, frozen=True):
@@ -91,9 +82,7 @@ class When(Enum):
     """When a rejected trade is proposed again, if the strategy still wants it."""
 
     NEXT_BAR = "with the next bar"
-    OTHER_BARS = "a second or two later, when the other bars of that moment have arrived"
     EXIT = "once a position has been reduced, or after three bars"
-    VOTE = "once the models have answered the question about this bar"
     LATER = "after an hour, or once a position has changed"
     EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"
     OPEN = "once the venue is open"
@@ -109,10 +98,7 @@ RECONSIDERED: dict[Reason, When] = {
     "no exchange rate": When.NEXT_BAR,
     "volatility is not measured yet": When.NEXT_BAR,
     "the price stands still": When.NEXT_BAR,
-    "waiting for the other venues' bars": When.OTHER_BARS,
     "waiting for an exit to make room": When.EXIT,
-    "waiting for the vote": When.VOTE,
-    "the old position is still closing": When.NEXT_BAR,
     "the position has changed since": When.NEXT_BAR,
     "new settings": When.NEXT_BAR,
     "the instrument is closing": When.NEXT_BAR,
@@ -128,7 +114,6 @@ RECONSIDERED: dict[Reason, When] = {
     "too close to liquidation": When.LATER,
     "too small": When.LATER,
     "risk rule": When.NEXT_BAR,
-    "risk rule failed": When.EVENT,
     "not the current contract": When.LATER,
     "not in the universe": When.NEXT_BAR,
     "not shortable": When.NEW_SIGNAL,
@@ -143,8 +128,6 @@ RECONSIDERED: dict[Reason, When] = {
     "another request awaits confirmation": When.NOT_REFUSED,
     "withdrawn": When.NOT_REFUSED,
     "vetoed": When.NOT_REFUSED,
-    "already long": When.NOT_REFUSED,
-    "already short": When.NOT_REFUSED,
     "already flat": When.NOT_REFUSED,
 }
 """When a rejected trade is proposed again, by the reason. Every reason has an entry."""

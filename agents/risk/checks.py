@@ -176,7 +176,10 @@ def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
         return None
     side, price = entry.leg.side, entry.leg.price
     stop, profit = price_of(entry.stop, price, -side), price_of(entry.take_profit, price, side)
-    return reward_to_risk(desk, holding, price, stop, profit)
+    is_passed, least, ratio = reward_to_risk(desk, holding, price, stop, profit)
+    if stop and profit and (own := entry.leg.levels) and (own.stop, own.take_profit) == (float(stop), float(profit)):
+        is_passed = abs(profit - price) >= desk.exact["min_reward_to_risk"] * abs(price - stop)  # neither was rounded
+    return is_passed, least, ratio
 
 
 def reward_to_risk(

@@ -15,7 +15,7 @@ from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Checked, ConsensusFailed, TradeRejected, Vote
 from quorum.schemas.events.verdicts import VerdictGiven
-from tests.agents.answers import proposal
+from tests.agents.answers import wants
 from tests.agents.builders import BTC, ETH, make_book
 from tests.agents.scene import all_of
 from tests.agents.trading import risk_scene
@@ -51,7 +51,7 @@ def test_the_nearest_of_each_kind_comes_first() -> None:
         refused(2, "stale price", "max_price_age_s", "300", "360"),
         refused(3, "stale price", "max_price_age_s", "300", "900"),
         refused(4, "similar trades lost", "rag.min_weighted_win_rate", "0.5", "0.4375"),
-        refused(5, "already long"),
+        refused(5, "already flat"),
         event(BreakerTripped, minutes=5, **HALT),
         refused(6, "breaker", "flash_move"),
         refused(7, "too small", "max_exposure_pct", "5", "5"),
@@ -87,8 +87,8 @@ def test_a_breaker_needs_a_limit_above_its_trip_and_above_the_loss_at_the_refusa
 def test_the_advised_limit_lets_the_entry_pass(limit: str, value: float) -> None:
     def refusals(setting: float) -> list[TradeRejected]:
         scene = risk_scene(100.0, BTC, ETH, **{limit: int(setting) if setting == int(setting) else setting})
-        scene.send(proposal(1, "long", 100.0, ETH))
-        return all_of(TradeRejected, scene.send(proposal(2, "long", 100.0, stop_price=97.0, target_price=105.0)))
+        scene.send(wants(1, "long", ETH))
+        return all_of(TradeRejected, scene.send(wants(2, "long", stop=97.0, take_profit=105.0)))
 
     [miss] = missed(*refusals(value))
     [lack] = miss.shortfalls

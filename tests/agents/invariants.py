@@ -9,8 +9,10 @@ from quorum.agents.common.money import CONTEXT, exact
 from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.record import record_votes
+from quorum.agents.settings import continued
 from quorum.agents.step import begin, step
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled
@@ -78,6 +80,13 @@ class Witness:
             self._check_accounts()
             self._check_working(is_decided=type(entry) is ClockTicked)
         return answers
+
+    def change(self, entry: Event, book: Book) -> list[Event]:
+        """Continue with a desk that has other settings, as if the last journal entry had asked for them."""
+        self.desk = continued(self.desk, book)
+        for answer in self.desk.events:
+            self._check_answer(entry, answer)
+        return self.desk.events
 
     def _follow(self, entry: Event) -> None:
         if isinstance(entry, BookPaused | KillSwitchPulled | BookResumed):

@@ -8,6 +8,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from quorum.agents.desk import Desk
 from quorum.agents.settings import started
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -52,7 +53,7 @@ class Scene:
         for _ in range(MAX_TICKS):
             if desk.due > desk.now:
                 return self.emitted[first:]
-            self._journal(ClockTicked(id=f"tick-{desk.seq}", key="book", occurred_at=desk.now, observed_at=desk.now))
+            self._journal(tick_of(desk))
         raise AssertionError("the desk never finishes deciding")
 
     def record(self, *events: Event) -> list[Event]:
@@ -61,8 +62,7 @@ class Scene:
         for event in events:
             if type(event) is ClockTicked:
                 self._answer(event.observed_at)
-            is_unplaced = isinstance(event, TargetsStated) and not (event.saw or event.bar_end)
-            self._journal(replace(event, saw=self.desk.seq) if is_unplaced else event)
+            self._journal(event)
         return self.emitted[first:]
 
     def market(self, closes: Iterable[float], start: float = 1, key: str = BTC) -> list[Event]:
@@ -81,6 +81,13 @@ class Scene:
         self.host = Host(self.desk)
         self.host.restore(host)
 
+    def change(self, book: Book) -> list[Event]:
+        """Continue with other settings; return what follows from that."""
+        events = self.witness.change(self.journal[-1], book)
+        self.desk, self.host = self.witness.desk, self.host.continued(self.witness.desk)
+        self.emitted += events
+        return events + self.moment()
+
     def snapshot(self) -> bytes:
         """Return the desk's encoded state."""
         return self.desk.snapshot()
@@ -91,7 +98,7 @@ class Scene:
             self.host.answer(closed, now, self._journal)
 
     def _journal(self, event: Event) -> None:
-        entry = replace(event, book=self.desk.book.name, seq=self.desk.seq + 1)
+        entry = journaled(event, self.desk.book.name, self.desk.seq + 1)
         events = self.witness.apply(entry)
         self.journal.append(entry)
         self.emitted += events
@@ -100,6 +107,18 @@ class Scene:
         else:
             for answer in list(self.host.follow(entry, events)):
                 self._journal(answer)
+
+
+def journaled(event: Event, book: str, seq: int) -> Event:
+    """Return an event as a journal entry. Targets that do not say what they saw have seen all entries before."""
+    if isinstance(event, TargetsStated) and not (event.saw or event.bar_end):
+        event = replace(event, saw=seq - 1)
+    return replace(event, book=book, seq=seq)
+
+
+def tick_of(desk: Desk) -> ClockTicked:
+    """Return the clock tick that ends a desk's present moment."""
+    return ClockTicked(id=f"tick-{desk.seq}", key=desk.book.name, occurred_at=desk.now, observed_at=desk.now)
 
 
 def only(kind: type[E], events: Iterable[Event]) -> E:

@@ -11,10 +11,10 @@ from quorum.reports.explain.evidence import Reason
 from quorum.reports.measures.trades import Trading
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, PositionAdjusted
-from tests.agents.answers import filled, proposal
+from tests.agents.answers import filled, wants
 from tests.agents.builders import BTC, clock, make_input
 from tests.agents.scene import cancels, kinds, only
-from tests.agents.trading import approve_entry, order_scene, orders_in
+from tests.agents.trading import order_scene, orders_in
 
 
 def adjusted(minutes: float, quantity: str, price: int = 0, order: str = "") -> PositionAdjusted:
@@ -30,18 +30,18 @@ def funding(minutes: float, amount: int) -> FundingPaid:
 
 def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is_held() -> None:
     scene = order_scene()
-    entry = approve_entry(scene, "buy", "2")["entry"]
+    entry = orders_in(scene.send(wants(1, 0.2, stop=90.0, take_profit=120.0)))["entry"]
     scene.send(filled(entry, 100, fee="0.215"))
     [after] = scene.send(adjusted(1, "-0.00215", 100, entry.id))
     assert isinstance(after, PositionChanged)
     assert (after.quantity, after.cash, after.total_fees) == (Decimal("1.99785"), Decimal(99_800), Decimal("0.215"))
     assert (after.average_price, after.total_realised_pnl) == (Decimal(100), Decimal(0))
-    assert orders_in(scene.send(proposal(2, "flat", 100.0)))["exit"].quantity == after.quantity
+    assert orders_in(scene.send(wants(2, "flat")))["exit"].quantity == after.quantity
 
 
 def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> None:
     scene = order_scene()
-    orders, trading = approve_entry(scene, "buy", "2"), Trading(scene.desk.book)
+    orders, trading = orders_in(scene.send(wants(1, 0.2, stop=90.0, take_profit=120.0))), Trading(scene.desk.book)
     events: list[Booking] = [
         filled(orders["entry"], 100, fee="0.2"),
         adjusted(1, "-0.002", 100, orders["entry"].id),
@@ -60,7 +60,8 @@ def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> 
 
 
 def test_an_adjustment_that_opens_a_position_halts_the_book() -> None:
-    assert kinds(order_scene().send(adjusted(1, "-0.1", 100))) == ["AlertRaised", "BreakerTripped", "PositionChanged"]
+    answers = order_scene().send(adjusted(1, "-0.1", 100))
+    assert kinds(answers)[:3] == ["PositionChanged", "AlertRaised", "BreakerTripped"]
 
 
 def test_funding_is_booked_once_however_late_it_is_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -72,4 +73,4 @@ def test_funding_is_booked_once_however_late_it_is_repeated(monkeypatch: pytest.
     assert scene.send(funding(1, 10)) == []
     scene.send(*(funding(minutes, 1) for minutes in range(2, 6)))
     assert kinds(scene.send(funding(1, 10))) == ["AlertRaised", "BreakerTripped"]
-    assert scene.desk.portfolio.state.cash == 100_000 - 14
+    assert scene.desk.accounts.cash == 100_000 - 14

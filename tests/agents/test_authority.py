@@ -8,8 +8,12 @@ from collections.abc import Callable
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+from msgspec import msgpack
 from msgspec.structs import replace
 
+from quorum.agents.commands.dispatch import is_allowed
+from quorum.agents.common.seen import SeenEntries
+from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -54,7 +58,7 @@ def running() -> RunningBook:
 def send(book: RunningBook, command: Command) -> list[Event]:
     """Journal a command; return the answers."""
     journaled = replace(command, book=BOOK.name, seq=1, observed_at=command.observed_at + 5)
-    return list(book.process([journaled]))
+    return list(book.process(journaled))
 
 
 def pause(minutes: float, key: str = BOOK.name) -> BookPaused:
@@ -68,7 +72,8 @@ def test_a_signed_command_is_obeyed_once_even_after_a_restart() -> None:
     other.restore(book.snapshot())
     for replica in (book, other):
         for minutes, why in ((50, "it was followed before"), (62, "it was given over an hour ago")):
-            replica.desk._seen.restore(())  # type: ignore[union-attr]
+            assert replica.desk
+            replica.desk.seen = SeenEntries()
             assert refusal(replica, replace(command, observed_at=pause(minutes).observed_at)).startswith(why)
 
 
@@ -108,12 +113,19 @@ def test_a_forged_command_has_no_effect_and_raises_an_alert(command: Command, wh
     assert why in refusal(book, command)
 
 
+def state_of(desk: Desk) -> object:
+    """Return a desk's state, without its place in the journal."""
+    state = msgpack.decode(desk.snapshot())
+    state[""] |= dict.fromkeys(("now", "seq", "cause", "emitted", "seen", "due"))
+    return state
+
+
 def refusal(book: RunningBook, command: Command) -> str:
     """Return why a command is refused; fail if it has any other effect."""
     assert book.desk is not None
-    before = book.desk.book, [agent.snapshot() for agent in book.desk.agents.values()]
+    before = book.desk.book, state_of(book.desk)
     alert, *others = send(book, command)
-    assert (book.desk.book, [agent.snapshot() for agent in book.desk.agents.values()]) == before
+    assert (book.desk.book, state_of(book.desk)) == before
     assert isinstance(alert, AlertRaised)
     assert (alert.severity, alert.refuses) == ("critical", command.id)
     assert all(isinstance(event, BookChangeRefused) for event in others)
@@ -144,8 +156,8 @@ def test_a_confirm_only_key_answers_trades_and_nothing_else() -> None:
     assert book.desk is not None
     for n, kind in enumerate((TradeConfirmed, TradeDeclined)):
         answer = make_input(kind, n + 2, BOOK.name, operator="ann", confirmation="c")
-        assert book.desk.risk.refuse(sign(answer, EVE)) is not None
-        assert book.desk.risk.refuse(sign(answer)) is None
+        assert not is_allowed(book.desk, sign(answer, EVE))
+        assert is_allowed(book.desk, sign(answer))
 
 
 def test_a_book_needs_one_key_that_is_not_confirm_only() -> None:

@@ -1,21 +1,23 @@
-"""Old prices: a book updates its indicators and may exit, but opens nothing until it has caught up."""
+"""Old prices: a book updates its indicators and keeps its orders, but follows no target until it has caught up."""
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any
 
 import pytest
 
-from quorum.agents.common.order import PROTECTIVE
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConfirmationRequested, TradeRejected
-from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.decisions import (
+    ConfirmationRequested,
+    TradeApproved,
+)
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import expired, filled, proposal, vote
+from tests.agents.answers import expired, filled, vote, wants
 from tests.agents.builders import BTC, at, backlog, bar, clock, confirm, make_book, resume, rules, tweet
 from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import fill_all, orders_in, rejection_of, risk_scene, scene_of, set_position, targets
-
-OLD = ("breaker", "backlog", "", "")
+from tests.agents.trading import fill_all, orders_in, rejection_of, risk_scene, scene_of, set_position, targets, working
 
 
 def voted_scene(**sections: Any) -> Scene:
@@ -28,54 +30,41 @@ def voted_scene(**sections: Any) -> Scene:
 # Backlog
 
 
-def test_entries_refused_during_a_backlog_are_proposed_after_it() -> None:
+def test_an_entry_waits_for_the_end_of_a_backlog_and_gets_the_newest_price() -> None:
     scene = voted_scene()
-    tripped = only(BreakerTripped, scene.send(backlog(4, until=20)))
-    assert (tripped.rule, tripped.value, tripped.until) == ("backlog", 16 * 60, at(20))
-    assert only(TradeRejected, scene.send(vote(5, "BUY"))).limit == "backlog"
-    assert scene.market([101.0] * 14, 6) == [], "it is not asked again with every bar"
-    assert scene.desk.market.state.rows[0, 3] == 101.0, "it learns"
-    assert only(BreakerReset, scene.send(clock(20))).reason == "caught_up"
-    answers = scene.market([102.0], 21)
-    assert targets(answers) == ["long"]
-    assert orders_in(answers)["entry"].side == "buy"
+    assert targets(scene.send(backlog(4, until=20), vote(5, "BUY")) + scene.market([101.0] * 13 + [102.0], 6)) == []
+    approval = only(TradeApproved, scene.send(clock(20)))
+    assert (approval.side, approval.price) == ("buy", Decimal(102))
 
 
-def test_a_backlog_cancels_a_working_entry_but_keeps_the_stop() -> None:
+def test_a_backlog_keeps_a_working_entry_and_its_stop() -> None:
     scene = risk_scene()
-    answers = scene.send(proposal(1, "long", 100.0, stop_price=90.0))
-    entry = orders_in(answers)["entry"]
-    scene.send(filled(entry, 100.0, entry.quantity / 2))
-    assert only(CancelRequested, scene.send(backlog(2, until=5))).order == entry.id
-    assert [order.role for order in scene.desk.orders.state.working.values() if order.role in PROTECTIVE] == ["stop"]
+    entry = orders_in(scene.send(wants(1, "long", stop=90.0)))["entry"]
+    scene.send(filled(entry, 100.0, entry.quantity / 2), backlog(2, until=5), clock(2))
+    assert working(scene, "entry", "stop") == {"entry": "buy", "stop": "sell"}
 
 
-def test_exits_are_allowed_during_a_backlog() -> None:
+@pytest.mark.parametrize(("newest", "traded"), [("long", []), ("flat", ["flat"]), ("short", ["flat", "short"])])
+def test_only_the_newest_target_of_a_backlog_is_traded(newest: str, traded: list[str]) -> None:
     scene = risk_scene()
     set_position(scene, "long")
-    scene.send(backlog(2, until=5))
-    assert [order.role for order in all_of(OrderRequested, scene.send(proposal(3, "short", 99.0)))] == ["exit"]
+    assert targets(scene.send(backlog(2, until=5), wants(3, "short"), wants(4, newest))) == []
+    assert targets(scene.send(clock(5))) == traded
 
 
-def test_resuming_the_book_does_not_end_a_backlog() -> None:
+@pytest.mark.parametrize("event", [resume(2), backlog(2, until=4)], ids=["resume", "second backlog"])
+def test_nothing_shortens_a_backlog(event: Event) -> None:
     scene = risk_scene()
-    scene.send(backlog(1, until=5), resume(2))
-    assert rejection_of(scene.send(proposal(3, "long", 100.0))) == OLD
+    assert targets(scene.send(backlog(1, until=5), event, wants(3, "long"), clock(4.99))) == []
+    assert targets(scene.send(clock(5))) == ["long"]
 
 
-def test_a_trade_confirmed_during_a_backlog_is_rejected() -> None:
+@pytest.mark.parametrize(("until", "is_traded"), [(5, True), (7, False)])
+def test_a_trade_confirmed_during_a_backlog_waits_and_may_lapse(until: int, *, is_traded: bool) -> None:
     scene = risk_scene(confirm_above_notional=1.0)
-    request = only(ConfirmationRequested, scene.send(proposal(1, "long", 100.0)))
-    scene.send(backlog(2, until=5))
-    assert rejection_of(scene.send(confirm(3, request.id))) == OLD
-
-
-def test_a_second_backlog_never_shortens_the_first() -> None:
-    scene = risk_scene()
-    scene.send(backlog(1, until=5), backlog(2, until=4))
-    assert scene.send(clock(4.5)) == []
-    only(BreakerReset, scene.send(clock(5)))
-    assert scene.send(backlog(6, until=6)) == [], "nothing is old"
+    request = only(ConfirmationRequested, scene.send(wants(1, "long")))
+    assert not orders_in(scene.send(backlog(2, until), confirm(3, request.id)))
+    assert bool(orders_in(scene.send(bar(until, 100.0)))) is is_traded
 
 
 def test_models_are_asked_only_after_the_backlog_ends() -> None:
@@ -95,44 +84,40 @@ def test_models_are_asked_only_after_the_backlog_ends() -> None:
 def test_price_age_counts_from_the_source_not_from_delivery() -> None:
     scene = risk_scene(max_price_age_s=60)
     scene.send(bar(2, 101.0, observed_at=at(10)))
-    assert rejection_of(scene.send(proposal(10, "long", 101.0))) == ("stale price", "max_price_age_s", "60", "480")
-    scene.send(bar(10, 101.0))
-    assert "entry" in orders_in(scene.send(proposal(10.1, "long", 101.0)))
+    assert rejection_of(scene.send(wants(10, "long"))) == ("stale price", "max_price_age_s", "60", "480")
+    assert "entry" in orders_in(scene.send(bar(10, 101.0)))
 
 
 # Order expiry
 
 
-@pytest.mark.parametrize(("limits", "bar_s", "lasts_s"), [({}, 60, 300), ({"max_price_age_s": 60}, 60, 120)])
-def test_an_entry_expires_with_its_price_but_lasts_at_least_two_bars(
-    limits: dict[str, int], bar_s: int, lasts_s: int
-) -> None:
-    scene = Scene(make_book(risk=limits, features={"bar_s": bar_s, "ema_fast": 2, "ema_slow": 4}))
-    scene.send(clock(0), bar(1, 100.0))
-    orders = orders_in(scene.send(proposal(1.5, "long", 100.0, stop_price=90.0)))
-    assert orders["entry"].expires_at == at(1) + lasts_s * 10**9, "from the time of the price"
-    assert orders["entry"].place_by == at(1.5) + 10 * 10**9, "from the time of the decision"
+@pytest.mark.parametrize(
+    ("limits", "expires_at"),
+    [({}, 0), ({"collar_last_bps": 50}, at(6.5)), ({"collar_last_bps": 50, "max_price_age_s": 60}, at(3.5))],
+)
+def test_an_entry_must_be_placed_soon_and_expires_only_at_a_collar(limits: dict[str, Any], expires_at: int) -> None:
+    orders = orders_in(risk_scene(**limits).send(wants(1.5, "long", stop=90.0)))
+    assert (orders["entry"].expires_at, orders["entry"].place_by) == (expires_at, at(1.5) + 10 * NS_PER_S)
     assert (orders["stop"].expires_at, orders["stop"].place_by) == (0, 0)
 
 
 def test_an_exit_never_expires() -> None:
     scene = risk_scene()
     set_position(scene, "long")
-    leaves = orders_in(scene.send(proposal(2, "flat", 100.0)))["exit"]
+    leaves = orders_in(scene.send(wants(2, "flat")))["exit"]
     assert (leaves.expires_at, leaves.place_by) == (0, 0)
 
 
 def test_an_operator_can_change_the_maximum_order_delay() -> None:
     scene = risk_scene()
     scene.send(rules(1, max_order_delay_s=3))
-    assert orders_in(scene.send(proposal(1, "long", 100.0)))["entry"].place_by == at(1) + 3 * 10**9
+    assert orders_in(scene.send(wants(1, "long")))["entry"].place_by == at(1) + 3 * 10**9
 
 
-def test_an_expired_entry_is_proposed_again_on_the_next_bar() -> None:
+def test_an_expired_entry_is_proposed_again() -> None:
     scene = voted_scene()
     entry = only(OrderRequested, scene.send(vote(4, "BUY")))
-    scene.send(expired(entry))
-    answers = scene.market([100.0], 5)
+    answers = scene.send(expired(entry))
     assert targets(answers) == ["long"]
     fill_all(scene, answers)
-    assert scene.desk.portfolio.state.quantity(scene.desk.view.index_of[BTC]) > 0
+    assert scene.held(BTC) > 0

@@ -9,23 +9,22 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusFailed, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
-from tests.agents.answers import filled, no_verdict, proposal, verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, resume
+from tests.agents.answers import filled, no_verdict, verdict, wants
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, resume, target_book
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
 
 DAY = 1440
 
 
-def breaker_scene(start: float = 0, price: float = 100.0, **breakers: Any) -> Scene:
+def breaker_scene(start: float = 0, price: float = 100.0, models: int = 0, **breakers: Any) -> Scene:
     """Return a flat book with 100,000 in cash and two instruments that trades half of its equity at a time."""
     risk = {"order_pct": 50.0, "max_position_pct": 90.0, "max_exposure_pct": 200.0, "max_price_age_s": 10**6}
-    scene = Scene(make_book([BTC, ETH], 2, risk=risk, breakers={"cooldown_min": 10} | breakers))
+    scene = Scene(target_book([BTC, ETH], models, risk=risk, breakers={"cooldown_min": 10} | breakers))
     scene.send(clock(start), bar(start + 1, price), bar(start + 1, price, key=ETH))
     return scene
 
@@ -34,21 +33,20 @@ def trade_at(
     scene: Scene, minutes: float, target: str, price: float, fee: str = "0", parts: int = 1, key: str = BTC
 ) -> None:
     """Move to a position at a price, in `parts` fills per order."""
-    for order in all_of(
-        OrderRequested, scene.send(bar(minutes, price, key=key), proposal(minutes, target, price, key))
-    ):
+    for order in all_of(OrderRequested, scene.send(bar(minutes, price, key=key), wants(minutes, target, key))):
         share = order.quantity / parts
         for number in range(parts):
             scene.send(filled(order, price, share, fee=fee, number=number))
 
 
-def refused(scene: Scene, minutes: float, key: str = BTC, price: float = 100.0) -> str:
+def refused(scene: Scene, minutes: float, key: str = BTC) -> str:
     """Return the breaker that blocks an entry, or an empty string if the entry is approved."""
-    answers = scene.send(proposal(minutes, "long", price, key))
+    answers = scene.send(wants(minutes, "long", key))
     if all_of(TradeApproved, answers):
         return ""
     rejected = only(TradeRejected, answers)
     assert rejected.reason == "breaker"
+    scene.send(wants(minutes, "flat", key))
     return rejected.limit
 
 
@@ -60,14 +58,14 @@ def test_a_daily_loss_beyond_the_limit_blocks_entries_until_midnight(side: str) 
     sign = 1 if side == "long" else -1
     scene = breaker_scene(max_daily_loss_pct=1.0)
     trade_at(scene, 2, side, 100.0)
-    assert scene.desk.portfolio.state.quantity(0) == sign * 500
+    assert scene.held() == sign * 500
     assert scene.send(bar(3, 100.0 - sign * 2.0)) == [], "a loss of exactly the limit is no breach"
     tripped = only(BreakerTripped, scene.send(bar(4, 100.0 - sign * 2.5)))
     assert (tripped.rule, tripped.limit, tripped.until, tripped.key) == ("daily_loss", 1.0, at(DAY), "book")
     assert tripped.value == pytest.approx(1.25)
     assert scene.send(bar(5, 100.0 - sign * 9.0)) == [], "once"
     assert refused(scene, 6, ETH) == "daily_loss"
-    assert only(TradeApproved, scene.send(proposal(7, "flat", 100.0 - sign * 9.0))).reduce_only
+    assert only(TradeApproved, scene.send(wants(7, "flat"))).reduce_only
     assert all_of(BreakerReset, scene.send(clock(DAY - 0.01))) == []
     reset = only(BreakerReset, scene.send(clock(DAY)))
     assert (reset.rule, reset.reason) == ("daily_loss", "new_day")
@@ -125,14 +123,13 @@ def hedged_scene() -> Scene:
 @pytest.mark.parametrize("close", [60.0, 160.0])
 def test_losses_are_not_checked_between_two_prices_of_the_same_time(keys: tuple[str, str], close: float) -> None:
     scene = hedged_scene()
-    for key in keys:
-        assert all_of(BreakerTripped, scene.send(bar(3, close, key=key))) == []
+    assert all_of(BreakerTripped, scene.moment(*(bar(3, close, key=key) for key in keys))) == []
 
 
-def test_a_loss_is_checked_once_time_advances_even_if_a_price_is_missing() -> None:
+def test_a_loss_is_checked_at_the_end_of_its_moment_even_if_a_price_is_missing() -> None:
     scene = hedged_scene()
-    assert all_of(BreakerTripped, scene.send(bar(3, 60.0))) == []
-    tripped = all_of(BreakerTripped, scene.send(bar(4, 61.0)))
+    assert all_of(BreakerTripped, scene.record(bar(3, 60.0))) == []
+    tripped = all_of(BreakerTripped, scene.moment())
     assert [trip.rule for trip in tripped] == ["drawdown", "daily_loss"]
 
 
@@ -146,12 +143,13 @@ def test_a_flash_move_halts_only_its_instrument_until_the_cooldown_ends(move: fl
     assert (tripped.rule, tripped.key, tripped.until, tripped.limit) == ("flash_move", BTC, at(12), 3.0)
     assert tripped.value == pytest.approx(4.0)
     assert scene.desk.due <= at(12)
-    assert only(BreakerTripped, scene.send(bar(3, 200.0))).until == at(13), "the next one prolongs the halt"
-    assert refused(scene, 3, BTC, 200.0) == "flash_move"
+    scene.send(bar(3, 200.0))
+    assert refused(scene, 3) == "flash_move"
     assert refused(scene, 3, ETH) == ""
+    assert only(BreakerTripped, scene.send(clock(12))).until == at(13), "the second move prolongs the halt"
     assert all_of(BreakerReset, scene.send(clock(12.99))) == []
     assert only(BreakerReset, scene.send(clock(13))).reason == "cooldown"
-    assert refused(scene, 14, BTC, 200.0) == ""
+    assert refused(scene, 14) == ""
 
 
 def test_a_flash_move_at_the_end_of_a_halt_extends_it() -> None:
@@ -169,23 +167,23 @@ def test_with_daily_bars_each_day_has_its_own_loss(close: float, trips: int) -> 
     scene.send(clock(DAY))
     assert only(BreakerTripped, scene.send(bar(2 * DAY, 97.0))).until == at(3 * DAY)
     scene.send(clock(2 * DAY))
-    assert len(all_of(BreakerTripped, scene.send(bar(3 * DAY, close)))) == trips
-    assert len(all_of(BreakerReset, scene.send(clock(3 * DAY)))) == 1 - trips
+    answers = scene.send(bar(3 * DAY, close))
+    assert (len(all_of(BreakerTripped, answers)), len(all_of(BreakerReset, answers))) == (trips, 1 - trips)
 
 
 def test_a_daily_loss_does_not_trip_again_at_midnight() -> None:
     scene = breaker_scene(max_daily_loss_pct=1.0)
     trade_at(scene, 2, "long", 100.0)
     assert all_of(BreakerTripped, scene.send(bar(4, 90.0)))
-    assert scene.send(bar(DAY, 90.0)) == []
-    assert only(BreakerReset, scene.send(clock(DAY))).reason == "new_day"
+    answers = scene.send(bar(DAY, 90.0))
+    assert (all_of(BreakerTripped, answers), only(BreakerReset, answers).reason) == ([], "new_day")
 
 
 def test_a_position_in_a_halted_instrument_can_be_closed() -> None:
     scene = breaker_scene(flash_move_pct=3.0)
     trade_at(scene, 2, "long", 100.0)
     scene.send(bar(3, 90.0))
-    answers = scene.send(proposal(3, "short", 90.0))
+    answers = scene.send(wants(3, "short"))
     assert only(TradeApproved, answers).reduce_only, "of a reversal the exit"
     refusal = only(TradeRejected, answers)
     assert (refusal.reason, refusal.limit) == ("breaker", "flash_move")
@@ -193,7 +191,7 @@ def test_a_position_in_a_halted_instrument_can_be_closed() -> None:
 
 def test_a_flash_move_cancels_only_entries_in_its_instrument() -> None:
     scene = breaker_scene(flash_move_pct=3.0)
-    entries = {key: only(OrderRequested, scene.send(proposal(2, "long", 100.0, key))) for key in (BTC, ETH)}
+    entries = {key: only(OrderRequested, scene.send(wants(2, "long", key))) for key in (BTC, ETH)}
     assert cancels(scene.send(bar(3, 90.0))) == {entries[BTC].id}
 
 
@@ -218,9 +216,9 @@ def test_consecutive_losses_trip_the_breaker_and_a_win_resets_the_count() -> Non
     tripped = only(BreakerTripped, scene.emitted)
     assert (tripped.rule, tripped.limit, tripped.value) == ("losing_streak", 2.0, 2.0)
     assert tripped.until == at(minute + 1 + 10)
-    assert refused(scene, minute + 2, BTC, 99.5) == "losing_streak"
+    assert refused(scene, minute + 2) == "losing_streak"
     scene.send(clock(minute + 11))
-    assert refused(scene, minute + 12, BTC, 99.5) == ""
+    assert refused(scene, minute + 12) == ""
 
 
 def test_a_trade_closed_in_several_fills_counts_as_one_loss() -> None:
@@ -238,7 +236,7 @@ def test_a_gain_smaller_than_its_fees_counts_as_a_loss(fee: str, lost: bool) -> 
     scene = breaker_scene(max_losing_streak=1)
     trade_at(scene, 2, "long", 100.0, fee=fee)
     trade_at(scene, 3, "flat", 101.0, fee=fee)
-    assert scene.desk.portfolio.state.realised == Decimal(500)
+    assert scene.desk.accounts.realised == Decimal(500)
     assert bool(all_of(BreakerTripped, scene.emitted)) is lost
 
 
@@ -255,8 +253,8 @@ def test_a_single_fill_that_reverses_the_position_ends_a_trade() -> None:
     scene = breaker_scene(max_losing_streak=1)
     trade_at(scene, 2, "long", 100.0)
     scene.send(bar(3, 50.0))
-    entry = all_of(OrderRequested, scene.send(proposal(3, "short", 50.0)))[-1]
-    assert entry.quantity > scene.desk.portfolio.state.quantity(0), "half of the equity at half of the price"
+    entry = all_of(OrderRequested, scene.send(wants(3, "short")))[-1]
+    assert entry.quantity > scene.held(), "half of the equity at half of the price"
     assert only(BreakerTripped, scene.send(filled(entry, 50.0))).rule == "losing_streak"
 
 
@@ -265,7 +263,7 @@ def test_a_single_fill_that_reverses_the_position_ends_a_trade() -> None:
 
 def ask_all(scene: Scene, minutes: float, kind: str) -> list[str]:
     """Ask a question, have it answered as `kind` says, and return the rules that trip."""
-    scene.send(bar(minutes - 0.1, 100.0))
+    scene.record(bar(minutes - 0.1, 100.0))
     requests = all_of(VerdictRequested, scene.send(clock(minutes)))
     assert len(requests) == 2
     answers = [
@@ -276,7 +274,7 @@ def ask_all(scene: Scene, minutes: float, kind: str) -> list[str]:
 
 
 def test_consecutive_failed_votes_block_entries_until_the_cooldown_ends() -> None:
-    scene = breaker_scene(max_failed_votes=2)
+    scene = breaker_scene(models=2, max_failed_votes=2)
     scene.send(clock(15))
     assert [ask_all(scene, 30 + 15 * i, kind) for i, kind in enumerate(["fail", "split", "fail", "agree", "fail"])] == [
         []
@@ -288,9 +286,9 @@ def test_consecutive_failed_votes_block_entries_until_the_cooldown_ends() -> Non
 
 
 def test_abstentions_do_not_count_as_a_model_outage() -> None:
-    scene = breaker_scene(max_failed_votes=1)
+    scene = breaker_scene(models=2, max_failed_votes=1)
     for minutes, kinds_ in ((15, ("abstain", "abstain")), (30, ("abstain", "fail")), (45, ("fail", "abstain"))):
-        scene.send(bar(minutes - 0.1, 100.0))
+        scene.record(bar(minutes - 0.1, 100.0))
         requests = all_of(VerdictRequested, scene.send(clock(minutes)))
         answers = [
             no_verdict(request) if kind == "fail" else verdict(request, "HOLD", confidence=0.0)
@@ -309,7 +307,7 @@ def test_without_limits_nothing_trips_and_no_tick_is_due() -> None:
     scene.send(bar(3, 10.0), bar(4, 1000.0))
     trade_at(scene, 5, "flat", 1.0)
     assert all_of(BreakerTripped, scene.emitted) == []
-    assert scene.desk.risk.state.breakers.due == NEVER
+    assert scene.desk.due == scene.desk.accounts.mark_at
 
 
 # Against the definitions

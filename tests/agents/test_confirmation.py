@@ -7,15 +7,14 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import proposal, rejected
+from tests.agents.answers import wants
 from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, decline, kill, pause, rules, trade
 from tests.agents.scene import Scene, all_of, kinds, only
-from tests.agents.trading import orders_in, rejection_of, risk_of, risk_scene, set_position
+from tests.agents.trading import orders_in, refuse_all, rejection_of, risk_scene, set_position
 
 
 def confirm_scene(*instruments: str, **risk: Any) -> Scene:
@@ -25,12 +24,12 @@ def confirm_scene(*instruments: str, **risk: Any) -> Scene:
 def asked(
     scene: Scene, minutes: float = 1, target: str = "long", key: str = BTC, **other: Any
 ) -> ConfirmationRequested:
-    return only(ConfirmationRequested, scene.send(proposal(minutes, target, 100.0, key, **other)))
+    return only(ConfirmationRequested, scene.send(wants(minutes, target, key, **other)))
 
 
 def test_a_large_trade_waits_for_confirmation_and_is_approved_unchanged() -> None:
     scene = confirm_scene(max_position_pct=8.0)
-    request = asked(scene, stop_price=90.0, target_distance=12.0)
+    request = asked(scene, stop=90.0, take_profit_pct=12.0)
     assert (request.side, request.quantity, request.notional) == ("buy", Decimal(80), Decimal(8000))
     assert request.expires_at == at(6) == scene.desk.due
     answers = scene.send(confirm(2, request.id))
@@ -39,20 +38,20 @@ def test_a_large_trade_waits_for_confirmation_and_is_approved_unchanged() -> Non
     assert (approval.target_distance, approval.max_notional) == (Decimal(12), Decimal(8000))
     assert [clamp.limit for clamp in approval.clamps] == ["max_position_pct"]
     assert set(orders_in(answers)) == {"entry", "stop", "target"}
-    assert not risk_of(scene).state.waiting
+    assert not scene.desk.holdings[BTC].permits.confirmations
 
 
 def test_small_trades_and_exits_need_no_confirmation() -> None:
     scene = confirm_scene()
-    assert set_position(scene, "long", conviction=0.5) == 50
+    assert set_position(scene, 0.5) == 50
     scene.send(bar(2, 1000.0))
-    assert only(OrderRequested, scene.send(proposal(2, "flat", 1000.0))).role == "exit"
+    assert only(OrderRequested, scene.send(wants(2, "flat"))).role == "exit"
 
 
 def test_a_reversal_exits_at_once_and_only_its_entry_needs_confirmation() -> None:
     scene = confirm_scene()
-    set_position(scene, "long", conviction=0.5)
-    answers = scene.send(proposal(1.1, "short", 100.0))
+    set_position(scene, 0.5)
+    answers = scene.send(wants(1.1, "short"))
     assert [order.role for order in all_of(OrderRequested, answers)] == ["exit"]
     request = only(ConfirmationRequested, answers)
     assert (request.side, request.quantity) == ("sell", Decimal(100))
@@ -71,10 +70,10 @@ def test_a_declined_trade_is_rejected() -> None:
 def test_an_unconfirmed_trade_expires() -> None:
     scene = confirm_scene(max_price_age_s=10**6)
     request = asked(scene)
-    assert risk_of(scene).state.due == request.expires_at
+    assert scene.desk.due == request.expires_at
     assert all_of(TradeRejected, scene.send(clock(5.99))) == []
     assert only(TradeRejected, scene.send(clock(6))).reason == "not confirmed in time"
-    assert risk_of(scene).state.due == NEVER
+    assert not scene.desk.holdings[BTC].permits.confirmations
     assert only(AlertRaised, scene.send(confirm(6.1, request.id))).text.endswith("has lapsed, or is unknown")
 
 
@@ -83,7 +82,7 @@ def test_an_unconfirmed_trade_expires() -> None:
     [
         ([pause(1.5)], "paused"),
         (
-            [trade(1.4, 100.0, 1), rules(1.5, max_orders_per_day=1), proposal(1.6, "long", 100.0, ETH)],
+            [trade(1.4, 100.0, 1), rules(1.5, max_orders_per_day=1), wants(1.6, "long", ETH)],
             "too many orders",
         ),
         ([clock(1.5)], "stale price"),
@@ -116,22 +115,21 @@ def test_a_confirmed_trade_is_sized_at_the_current_price() -> None:
     assert (approval.quantity, approval.price) == (Decimal(80), Decimal(125))
 
 
-def test_a_confirmed_reversal_is_rejected_if_its_exit_has_failed() -> None:
+def test_a_confirmed_reversal_waits_while_its_exit_is_refused() -> None:
     scene = confirm_scene()
-    set_position(scene, "long", conviction=0.5)
+    set_position(scene, 0.5)
     request = asked(scene, 1.1, "short")
-    orders = orders_in(scene.emitted[-3:])
-    while orders:  # the venue refuses the exit for good
-        orders = orders_in(scene.send(rejected(orders["exit"])))
-    assert scene.desk.portfolio.state.quantity(0) == 50
-    assert rejection_of(scene.send(confirm(1.2, request.id)))[0] == "the position has changed since"
+    refuse_all(scene, scene.emitted[-3:])
+    assert scene.send(confirm(1.11, request.id)) == []
+    assert list(orders_in(scene.send(clock(1.2)))) == ["exit", "entry"]
 
 
 def test_a_newer_proposal_replaces_one_awaiting_confirmation() -> None:
     scene = confirm_scene()
     first = asked(scene)
-    answers = scene.send(proposal(1.1, "long", 100.0))
-    assert kinds(answers) == ["TradeRejected", "ConfirmationRequested"]
+    assert scene.send(wants(1.05, "long")) == []
+    answers = scene.send(wants(1.1, 0.9))
+    assert kinds(answers) == ["TradeRejected", "TradeProposed", "ConfirmationRequested"]
     assert only(TradeRejected, answers).proposal == first.proposal
     assert only(AlertRaised, scene.send(confirm(1.2, first.id))).severity == "warning"
     only(OrderRequested, scene.send(confirm(1.2, only(ConfirmationRequested, answers).id)))
@@ -140,5 +138,5 @@ def test_a_newer_proposal_replaces_one_awaiting_confirmation() -> None:
 def test_the_kill_switch_rejects_trades_awaiting_confirmation() -> None:
     scene = confirm_scene()
     request = asked(scene)
-    assert only(TradeRejected, scene.send(kill(2))).proposal == request.proposal
-    assert risk_of(scene).state.due == NEVER
+    assert all_of(TradeRejected, scene.send(kill(2)))[0].proposal == request.proposal
+    assert not scene.desk.holdings[BTC].permits.confirmations

@@ -11,8 +11,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
-from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import proposal
+from tests.agents.answers import wants
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause
 from tests.agents.scene import Scene, only
 from tests.agents.trading import fill_all, orders_in, risk_scene
@@ -38,8 +37,8 @@ def long_in_the_near_contract(far_step: float = 1.0, far_bars: int = 20) -> Scen
     scene.send(clock(0))
     for n in range(1, 20):
         far = [bar(n, 100 + n * far_step, key=FAR)] if n >= 20 - far_bars else []
-        fill_all(scene, scene.send(bar(n, 100.0 + n, key=NEAR), *far))
-    assert [scene.desk.portfolio.state.quantity(k) for k in (0, 1)] == [2, 0]
+        fill_all(scene, scene.moment(bar(n, 100.0 + n, key=NEAR), *far))
+    assert [scene.held(NEAR), scene.held(FAR)] == [2, 0]
     return scene
 
 
@@ -57,7 +56,7 @@ def test_a_position_is_closed_and_then_opened_with_a_stop_in_the_next_contract()
         "stop": (FAR, 2),
     }
     assert not orders_in(scene.market([130.0, 140.0], 21, NEAR))
-    assert only(TradeRejected, scene.send(proposal(23, "long", 140.0, NEAR))).reason == "not the current contract"
+    assert only(TradeRejected, scene.send(wants(23, "long", NEAR))).reason == "the contract is about to expire"
 
 
 def test_a_paused_book_closes_but_does_not_roll() -> None:
@@ -65,21 +64,26 @@ def test_a_paused_book_closes_but_does_not_roll() -> None:
     assert only(TradeRejected, fill_all(scene, scene.send(pause(19.5), clock(20)))).reason == "paused"
 
 
-@pytest.mark.parametrize(("step", "bars", "why"), [(-1, 20, "would close"), (1, 1, "too few bars")])
-def test_an_alert_says_why_a_position_was_not_rolled(step: float, bars: int, why: str) -> None:
-    scene = long_in_the_near_contract(step, bars)
-    assert why in only(AlertRaised, fill_all(scene, scene.send(clock(20)))).text
+@pytest.mark.parametrize(("step", "bars", "side"), [(-1, 20, -1), (1, 1, 1)], ids=["it has turned", "it is warming up"])
+def test_a_rolled_position_follows_the_rule_in_the_next_contract(step: float, bars: int, side: int) -> None:
+    scene, price = long_in_the_near_contract(step, bars), 100.0 + 20 * step
+    rolled = fill_all(scene, scene.send(clock(20)))
+    assert set(orders_in(rolled)) == {"stop", "entry"}
+    fill_all(scene, rolled, price)
+    fill_all(scene, scene.send(bar(21, price, key=FAR)), price)
+    assert scene.held(FAR) == 2 * side
 
 
 @pytest.mark.parametrize("is_filled", [False, True])
 def test_an_entry_gets_only_the_margin_that_other_positions_and_orders_leave(*, is_filled: bool) -> None:
     instruments = ({"id": name, "kind": "perpetual", "leverage": 5, "lot_size": 1} for name in (BTC, ETH))
     scene = risk_scene(100.0, *instruments, order_pct=300, max_position_pct=900, max_exposure_pct=900)
-    first = scene.send(proposal(1, "long", 100.0))
+    first = scene.send(wants(1, "long"))
     if is_filled:
         fill_all(scene, first)
-    second = only(TradeApproved, scene.send(proposal(1, "short", 100.0, ETH)))
-    assert (str(second.quantity), second.clamps[0].limit) == ("1990", "leverage")  # 40,000 / (20 % margin + 0.1 % fee)
+    second = only(TradeApproved, scene.send(wants(1, "short", ETH)))
+    # 40,000, less a fee of 300 for an entry that has yet to fill, over 20 % margin + 0.1 % fee
+    assert (str(second.quantity), second.clamps[0].limit) == ("1990" if is_filled else "1975", "leverage")
 
 
 @pytest.mark.parametrize(

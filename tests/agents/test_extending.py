@@ -1,4 +1,4 @@
-"""The examples of CONTRIBUTING.md work in a copy of the source: a breaker and an exit, one file and row each."""
+"""The examples of CONTRIBUTING.md work in a copy of the source: a breaker and an exit."""
 
 from __future__ import annotations
 
@@ -13,11 +13,8 @@ from pathlib import Path
 from textwrap import indent
 
 import pytest
-from quorum.agents.risk.breakers.board import breach
-from quorum.agents.strategy import exits as managing
 
 from deploy.reference import documents
-from quorum.agents.common.frame import Frame
 from quorum.agents.goals.moves import ANY_PRICE, Tighten
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
@@ -35,14 +32,14 @@ EXAMPLE = re.compile(r"```python\n# (\S+\.py)(?:, in (\w+))?\n(.*?)```", re.DOTA
 
 
 @pytest.mark.slow
-def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) -> None:
+def test_a_breaker_and_an_exit_need_only_the_examples(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "quorum", tmp_path / "quorum", ignore=shutil.ignore_patterns("static", "*.nb?"))
     examples = EXAMPLE.findall((ROOT / "CONTRIBUTING.md").read_text("utf-8"))
-    assert [(ROOT / name).exists() for name, _, _ in examples] == [False, True, False, True]
+    assert [(ROOT / name).exists() for name, _, _ in examples] == [True, True, False, True]
     for name, section, code in examples:
         path = tmp_path / "quorum" / name
         if section:
-            head = re.compile(rf'class {section}\(.*?""".*?"""\n', re.DOTALL)
+            head = re.compile(rf'class {section}\(.*?""".*?"""\n|def {section}\(.*?:\n', re.DOTALL)
             text = head.sub(rf"\g<0>{indent(code, '    ')}", path.read_text("utf-8"))
         path.write_text(text if section else code, "utf-8")
     script = "from tests.agents.test_extending import *; use_the_breaker(); use_the_exits(); read_the_reference()"
@@ -52,30 +49,20 @@ def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) ->
 
 
 def test_an_exit_that_forgets_the_sign_of_a_shorts_stop_sends_no_order(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(vars(managing)["_FUNCTIONS"], "trail_atr", lambda *_: [Tighten(ANY_PRICE, Decimal(105))])
+    monkeypatch.setattr("quorum.agents.goals.exits._function", lambda _: lambda *_: [Tighten(ANY_PRICE, Decimal(105))])
     with pytest.raises(StoppedError, match="stop to 105"):
         Position({"trail_atr": 5}, "SELL").trade_at(99)
 
 
 def use_the_breaker() -> None:
-    for settings, fee, trips in (({}, "11", 0), ({"max_fees": 10}, "10", 0), ({"max_fees": 10}, "11", 1)):
+    for settings, fee, trips in (({}, "11", 0), ({"max_fee": 10}, "10", 0), ({"max_fee": 10}, "11", 1)):
         stage = Stage(**settings)
         assert len(all_of(BreakerTripped, stage.send(filled(stage.order(2), 100, fee=fee)))) == trips
     assert [(trip.rule, trip.key, trip.value, trip.limit) for trip in stage.trips()] == [("fee", BTC, 11, 10)]
     assert only(TradeRejected, stage.send(wants(3, "short"))).reason == "breaker"
-    stage = Stage(max_fees=10)
-    btc, eth = stage.order(2), stage.order(2, key=ETH)
-    stage.send(*(filled(order, 100, "1", fee="4", number=n) for n, order in enumerate((btc, btc, eth))))
-    assert stage.trips() == [], "each instrument has its own samples"
-    stage.change(max_fees=11)
-    stage.send(filled(btc, 100, "1", fee="4", number=3))
-    assert [(trip.key, trip.value) for trip in stage.trips()] == [(BTC, 12)]
-    stage.send(split := make_input(ActionTaken, 3, BTC, action="split", per_share=2.0))
-    assert stage.desk.risk.state.breakers.samples == {f"fee {ETH}": [4]}
-    with pytest.raises(KeyError, match="fea"):
-        breach(stage.desk.risk, split, "fea", 100)
-    for wrong in ({"max_fees": -1}, {"actions": {"fee": "close"}}):
-        with pytest.raises(BookError, match="max_fees"):
+    assert stage.order(3, key=ETH).role == "entry"
+    for wrong in ({"max_fee": -1}, {"actions": {"fee": "close"}}):
+        with pytest.raises(BookError, match="max_fee"):
             make_book(breakers=wrong)
 
 
@@ -88,9 +75,8 @@ def use_the_exits() -> None:
     ):
         position = Position({"close_loser_min": minutes}, action)
         assert [position.trade_at(price) for price in prices] == [[]] * (len(prices) - 1) + [["early exit 100"]]
-    for exits, skipped in (({"close_loser_min": 1}, 0), ({"close_at_atr": 2}, 2)):
-        desk = Position(exits).desk
-        assert desk.scan(Frame.of_events([bar(5, 99.0), bar(6, 99.0)], desk.instruments), 0, 2) == skipped
+    assert not Position({"close_loser_min": 5}).is_quiet(bar(5, 99.0))
+    assert Position({"close_at_atr": 2}).is_quiet(bar(5, 99.0))
     position = Position({"close_at_atr": 2})
     assert [position.trade_at(price) for price in (103.9, 104, 100)] == [[], ["early exit 100"], []]
     assert Position({"close_at_atr": 1, "add_every_atr": 1}).trade_at(102) == ["early exit 100"]
@@ -112,9 +98,9 @@ def use_the_exit_with_state() -> None:
     position = Position({"close_stalled_min": 2, "max_hold_min": 100})
     assert [position.trade_at(price) for price in (102, 101)] == [[], []]
     both = position.desk.book.exits
-    position.change(ExitSettings(max_hold_min=100))
+    position.use(ExitSettings(max_hold_min=100))
     assert position.trade_at(101) == []
-    position.change(both)
+    position.use(both)
     assert [position.trade_at(101) for _ in range(2)] == [[], ["early exit 100"]], "it has started again"
 
 
@@ -123,7 +109,7 @@ def read_the_reference() -> None:
     sections = settings_in(json.loads(pages["book.schema.json"]))
     breakers, exits = settings_in(sections["breakers"]), settings_in(sections["exits"])
     assert "fee" in breakers["actions"]["propertyNames"]["enum"]
-    for setting in (breakers["max_fees"], exits["close_at_atr"]):
+    for setting in (breakers["max_fee"], exits["close_at_atr"]):
         assert setting["minimum"] > 0
         assert setting["description"] in pages["settings.md"]
-    assert "| `fee` | `max_fees` | instrument | stop | cooldown |" in pages["settings.md"]
+    assert "| `fee` | `max_fee` | instrument | stop | cooldown |" in pages["settings.md"]

@@ -2,44 +2,37 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
 from collections.abc import Sequence
 from itertools import pairwise
 from math import exp
 from pathlib import Path
 from random import Random
+from typing import Any
 
-import msgspec
 import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum import rule
 from quorum.agents import indicators as ta
-from quorum.agents.common import records as f
-from quorum.agents.common.bars import FROM_BARS, FROM_TRADES
-from quorum.agents.common.frame import Floats
-from quorum.agents.common.indicators import drawdown, volatility
-from quorum.agents.common.indicators import rsi as rsi_of
-from quorum.agents.common.records import Features, Indicators, row_of
-from quorum.agents.common.snapshot import Reindex, pack
+from quorum.agents.consensus.parts import _last_event, _price
 from quorum.agents.desk import Desk
-from quorum.agents.market.agent import MAX_TEXTS
-from quorum.agents.market.agent import Market as MarketAgent
-from quorum.agents.ingestion.texts import window_move_pct
-from quorum.agents.series.evaluate import SHOWN, Interpreter
-from quorum.agents.series.graph import table_graph
-from quorum.agents.state.view import View
-from quorum.agents.consensus.parts import _last_event
+from quorum.agents.ingestion import text_window
+from quorum.agents.ingestion.bars import FROM_BARS, FROM_TRADES
+from quorum.agents.ingestion.text_window import MAX_TEXTS
+from quorum.agents.settings import started
+from quorum.agents.state import trading
+from quorum.agents.step import see, step
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import NewsVetted
-from tests.agents.builders import BTC, ETH, T0, at, bar, make_book, quote, trade, tweet
+from quorum.schemas.events.verdicts import PricePart
+from quorum.strategies.host.host import Host
+from tests.agents.builders import BTC, ETH, T0, at, bar, make_book, make_input, quote, trade, tweet
 from tests.agents.markets import Market, frame_of
 from tests.agents.scene import Scene
 
@@ -60,26 +53,29 @@ bars = st.lists(st.tuples(steps, steps, steps), min_size=1, max_size=70).map(
 )
 
 
-def row_after(*events: Event) -> Floats:
-    """Return the first instrument's row after the given events."""
-    desk = Desk(BOOK)
+def desk_after(*events: Event) -> Desk:
+    desk = started(BOOK)
     for event in events:
-        desk.apply(event)
-    return np.asarray(desk.market.state.rows[0])
+        step(desk, event)
+    return desk
 
 
-def closed(row: Floats) -> Indicators:
-    """Return the part of a row that depends on closed bars."""
-    return row_of(row[np.newaxis], 0).closed
+def market_after(*events: Event) -> trading.Market:
+    """Return what is known of the first instrument after the given events."""
+    return desk_after(*events).listed[0].market
 
 
-def rsi(c: Indicators) -> float:
-    return rsi_of(c.gain, c.loss)
+def shown(market: trading.Market) -> PricePart:
+    """Return what a question shows of a market."""
+    desk = started(BOOK)
+    desk.listed[0].market = market
+    return _price(desk, desk.listed[0])
 
 
-def indicators(row: Floats) -> Floats:
-    """Return the indicators of a row, without the columns that build bars."""
-    return row[f.BARS : f.FORMING]
+def indicators(market: trading.Market) -> list[float]:
+    """Return what depends only on closed bars."""
+    names = market.__struct_fields__
+    return [market.bars, *(getattr(market, name) for name in names[names.index("close") : names.index("peak") + 1])]
 
 
 def bar_events(history: Bars) -> list[Event]:
@@ -111,21 +107,21 @@ def true_ranges(history: Bars) -> list[float]:
 @pytest.mark.slow
 @given(bars)
 def test_indicators_match_their_definitions(history: Bars) -> None:
-    row = row_after(*bar_events(history))
+    market = market_after(*bar_events(history))
     closes = [close for _, _, close in history]
     changes = [b - a for a, b in pairwise(closes)]
-    assert row[f.BARS] == len(closes)
-    assert row[f.CLOSE] == row[f.PRICE] == closes[-1]
-    assert row[f.EMA_FAST] == pytest.approx(ema(closes, FAST), rel=1e-12)
-    assert row[f.EMA_SLOW] == pytest.approx(ema(closes, SLOW), rel=1e-12)
-    assert row[f.ATR] == pytest.approx(wilder(true_ranges(history), ATR), rel=1e-9, abs=1e-12)
-    assert row[f.PEAK] == max(closes)
-    assert drawdown(closed(row)) == pytest.approx(closes[-1] / max(closes) - 1.0, abs=1e-15)
+    assert market.bars == len(closes)
+    assert market.close == market.price == closes[-1]
+    assert market.ema_fast == pytest.approx(ema(closes, FAST), rel=1e-12)
+    assert market.ema_slow == pytest.approx(ema(closes, SLOW), rel=1e-12)
+    assert market.atr == pytest.approx(wilder(true_ranges(history), ATR), rel=1e-9, abs=1e-12)
+    assert market.peak == max(closes)
+    assert shown(market).drawdown == pytest.approx(closes[-1] / max(closes) - 1.0, abs=1e-15)
     if changes:
         gain = wilder([max(change, 0.0) for change in changes], RSI)
         loss = wilder([max(-change, 0.0) for change in changes], RSI)
-        assert row[f.RETURN] == changes[-1] / closes[-2]
-        assert rsi(closed(row)) == pytest.approx(100.0 * gain / (gain + loss) if gain + loss else 50.0, rel=1e-9)
+        assert market.move == changes[-1] / closes[-2]
+        assert shown(market).rsi == pytest.approx(100.0 * gain / (gain + loss) if gain + loss else 50.0, rel=1e-9)
 
 
 @pytest.mark.slow
@@ -136,52 +132,55 @@ def test_volatility_weighs_squared_returns_by_their_age(history: Bars) -> None:
     # RiskMetrics: weights (1 - decay) decay^age; the first square also has the weight of all earlier ones.
     expected = sum((1.0 - DECAY) * DECAY**age * square for age, square in enumerate(reversed(squares[1:])))
     expected += DECAY ** (len(squares) - 1) * squares[0] if squares else 0.0
-    assert volatility(closed(row_after(*bar_events(history)))) == pytest.approx(expected**0.5, rel=1e-9, abs=1e-12)
+    assert shown(market_after(*bar_events(history))).volatility == pytest.approx(expected**0.5, rel=1e-9, abs=1e-12)
 
 
 @pytest.mark.slow
 @given(st.integers(1, 200))
 def test_the_window_starts_30_to_60_bars_ago(n: int) -> None:
     closes = [100.0 + i for i in range(n)]
-    row = row_after(*bar_events([(close, close, close) for close in closes]))
+    market = market_after(*bar_events([(close, close, close) for close in closes]))
     start = max(0, (n - 1) // 30 * 30 - 30)
-    assert row[f.ANCHOR_BEFORE] == closes[start]
-    assert window_move_pct(row) == pytest.approx(100.0 * (closes[-1] / closes[start] - 1.0))
+    assert market.anchor_before == closes[start]
 
 
 @given(st.lists(st.floats(1e-6, 1e9), min_size=2, max_size=30))
 def test_indicators_stay_within_their_bounds(closes: list[float]) -> None:
-    row = row_after(*bar_events([(close, close, close) for close in closes]))
-    assert 0.0 <= rsi(closed(row)) <= 100.0
-    assert drawdown(closed(row)) <= 0.0
-    assert row[f.ATR] >= 0.0
-    assert volatility(closed(row)) >= 0.0
+    market = market_after(*bar_events([(close, close, close) for close in closes]))
+    assert 0.0 <= shown(market).rsi <= 100.0
+    assert shown(market).drawdown <= 0.0
+    assert market.atr >= 0.0
+    assert shown(market).volatility >= 0.0
 
 
 def test_rsi_never_exceeds_100_in_a_rising_market() -> None:
     # 100 * 0.16527636 / 0.16527636 is 100.00000000000001 in floats.
-    assert rsi(closed(row_after(bar(1, 100.0), bar(2, 100.0 + 0.16527636)))) == 100.0
+    assert shown(market_after(bar(1, 100.0), bar(2, 100.0 + 0.16527636))).rsi == 100.0
 
 
 def test_a_flat_market_has_neutral_indicators() -> None:
-    row = row_after(*(bar(i, 100.0) for i in range(1, 6)))
-    assert (rsi(closed(row)), volatility(closed(row)), drawdown(closed(row)), row[f.ATR]) == (50.0, 0.0, 0.0, 0.0)
+    market = market_after(*(bar(i, 100.0) for i in range(1, 6)))
+    assert (shown(market).rsi, shown(market).volatility, shown(market).drawdown, market.atr) == (50.0, 0.0, 0.0, 0.0)
 
 
 @pytest.mark.parametrize("kinds", [(0,), (1,), (2,), (0, 1, 2)])
 def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int, ...]) -> None:
-    market = Market(seed=5, instruments=1, rows=400, kinds=kinds, roughness=3)
-    frame, desk = market.frame(), Desk(replace(market.book(models=0), features=BOOK.features))
-    series = {"fast": ta.ema(FAST), "slow": ta.ema(SLOW), "rsi": ta.rsi(RSI), "atr": ta.atr(ATR)}
-    graph = table_graph(series, frame.instruments, 60)
-    built = graph.closed_bars(frame, 0, len(frame), graph.nothing_forming())
-    of_rule, of_book = Interpreter(graph)(built, graph.initial()).table[:, SHOWN:].tolist(), {}
-    for i in range(len(frame)):
-        desk.apply_row(frame, i, i + 1)
-        c = closed(desk.market.state.rows[0])
-        of_book[int(c.bars)] = [c.ema_fast, c.ema_slow, rsi(c), c.atr]
-    assert max(of_book) == len(of_rule) > 3 * ATR
-    assert all(values == of_rule[count - 1] for count, values in of_book.items() if count > ATR)
+    market, seen = Market(seed=5, instruments=1, rows=400, kinds=kinds, roughness=3), list[list[float]]()
+    series = ta.ema(FAST), ta.ema(SLOW), ta.rsi(RSI), ta.atr(ATR)
+
+    @rule
+    def note(
+        bar: Any, last: float, a: Any = series[0], b: Any = series[1], c: Any = series[2], d: Any = series[3]
+    ) -> None:
+        seen.append([a, b, c, d])
+
+    desk = started(replace(market.book(), features=BOOK.features))
+    host, [holding] = Host(desk, strategy=note), desk.listed
+    for each in market.frame().rows():
+        host.answer([(holding, closed) for closed in see(desk, each)], desk.now, lambda _: None)
+        price = _price(desk, holding)
+        assert price.bars <= ATR or seen[-1] == [price.ema_fast, price.ema_slow, price.rsi, price.atr]
+    assert len(seen) == holding.market.bars - ATR > 2 * ATR
 
 
 # Feeds
@@ -195,8 +194,8 @@ def test_trades_build_the_same_bars_as_a_bar_feed(history: Bars) -> None:
         for second, price in ((1, low), (2, high), (59, close)):
             ticks.append(trade(minute + second / 60, price, len(ticks)))
     closing = trade(len(history), 1.0, len(ticks))
-    assert indicators(row_after(*ticks, closing)) == pytest.approx(
-        indicators(row_after(*bar_events(history))), nan_ok=True
+    assert indicators(market_after(*ticks, closing)) == pytest.approx(
+        indicators(market_after(*bar_events(history))), nan_ok=True
     )
 
 
@@ -208,38 +207,39 @@ def test_quotes_build_the_same_bars_as_a_bar_feed(history: Bars) -> None:
         for second, middle in ((1, low), (2, high), (59, close)):
             ticks.append(quote(minute + second / 60, middle * 0.999, middle * 1.001, len(ticks)))
     closing = quote(len(history), 1.0, 1.0, len(ticks))
-    assert indicators(row_after(*ticks, closing)) == pytest.approx(
-        indicators(row_after(*bar_events(history))), rel=1e-9
+    assert indicators(market_after(*ticks, closing)) == pytest.approx(
+        indicators(market_after(*bar_events(history))), rel=1e-9
     )
 
 
 def test_a_later_price_closes_the_bar_and_gaps_create_no_bars() -> None:
     ticks = [trade(0.1, 100.0, 1), trade(0.9, 102.0, 2), trade(7.5, 90.0, 3)]
-    assert row_after(*ticks[:2])[f.BARS] == 0.0
-    row = row_after(*ticks)
-    assert (row[f.BARS], row[f.CLOSE], row[f.PRICE], row[f.CLOSED]) == (1.0, 102.0, 90.0, 1.0)
+    assert market_after(*ticks[:2]).bars == 0.0
+    market = market_after(*ticks)
+    assert (market.bars, market.close, market.price) == (1, 102.0, 90.0)
 
 
 def test_bars_take_precedence_over_trades_and_trades_over_quotes() -> None:
     quotes = [quote(0.1, 99.0, 101.0, 1), quote(1.1, 99.0, 101.0, 2)]
     trades = [trade(1.2, 100.0, 1), trade(2.1, 105.0, 2)]
-    row = row_after(*quotes, *trades, quote(9.0, 1.0, 1.0, 3))
-    assert (row[f.BARS], row[f.CLOSE], row[-1]) == (2.0, 100.0, FROM_TRADES)
-    row = row_after(*quotes, *trades, bar(3, 107.0), trade(4.0, 1.0, 3), trade(5.5, 1.0, 4), quote(40.0, 1.0, 1.0, 3))
-    assert (row[f.BARS], row[f.CLOSE], row[-1]) == (3.0, 107.0, FROM_BARS)
+    market = market_after(*quotes, *trades, quote(9.0, 1.0, 1.0, 3))
+    assert (market.bars, market.close, market.source) == (2.0, 100.0, FROM_TRADES)
+    market = market_after(
+        *quotes, *trades, bar(3, 107.0), trade(4.0, 1.0, 3), trade(5.5, 1.0, 4), quote(40.0, 1.0, 1.0, 3)
+    )
+    assert (market.bars, market.close, market.source) == (3.0, 107.0, FROM_BARS)
 
 
 def test_trades_take_over_from_a_silent_feed_of_bars() -> None:
-    row = row_after(bar(3, 107.0), trade(6.5, 90.0, 1), quote(6.9, 1.0, 1.0, 1), trade(7.5, 80.0, 2))
-    assert (row[f.BARS], row[f.CLOSE], row[-1]) == (2.0, 90.0, FROM_TRADES)
+    market = market_after(bar(3, 107.0), trade(6.5, 90.0, 1), quote(6.9, 1.0, 1.0, 1), trade(7.5, 80.0, 2))
+    assert (market.bars, market.close, market.source) == (2.0, 90.0, FROM_TRADES)
 
 
 def test_bars_of_another_interval_only_update_the_price() -> None:
     history = bar_events([(101.0, 99.0, 100.0), (103.0, 99.0, 102.0)])
-    row = row_after(*history, bar(60, 150.0, interval_s=3600))
-    assert row[f.PRICE] == 150.0
-    assert row[f.CLOSED] == 0.0
-    np.testing.assert_array_equal(indicators(row), indicators(row_after(*history)))
+    market = market_after(*history, bar(60, 150.0, interval_s=3600))
+    assert market.price == 150.0
+    np.testing.assert_array_equal(indicators(market), indicators(market_after(*history)))
 
 
 @pytest.mark.slow
@@ -249,22 +249,22 @@ def test_late_and_repeated_bars_are_ignored(history: Bars, seed: int) -> None:
     sent: list[Event] = []
     for i, event in enumerate(events):
         sent += [event, *random.choices(events[: i + 1], k=random.randrange(3))]
-    row, plain = row_after(*sent), row_after(*events)
-    np.testing.assert_array_equal(np.delete(row, f.CLOSED), np.delete(plain, f.CLOSED))
-    assert row[f.CLOSED] == (sent.index(sent[-1]) == len(sent) - 1)
+    market, plain = market_after(*sent), market_after(*events)
+    assert replace(market, priced_at=plain.priced_at) == plain
+    assert bool(desk_after(*sent).closed) == (sent.index(sent[-1]) == len(sent) - 1)
 
 
 def test_a_late_bar_does_not_overwrite_a_newer_price() -> None:
-    assert row_after(bar(1, 50.0), bar(3, 100.0), bar(2, 60.0))[f.PRICE] == 100.0
+    assert market_after(bar(1, 50.0), bar(3, 100.0), bar(2, 60.0)).price == 100.0
 
 
 def test_instruments_do_not_affect_each_other() -> None:
-    desk = Desk(BOOK)
+    desk = started(BOOK)
     for i in range(1, 40):
-        desk.apply(bar(i, 100.0 + i))
-        desk.apply(bar(i, 10.0, key=ETH))
-    assert desk.market.state.rows[0, f.CLOSE] == 139.0
-    assert desk.market.state.rows[1, f.CLOSE] == desk.market.state.rows[1, f.EMA_SLOW] == 10.0
+        step(desk, bar(i, 100.0 + i))
+        step(desk, bar(i, 10.0, key=ETH))
+    assert desk.listed[0].market.close == 139.0
+    assert desk.listed[1].market.close == desk.listed[1].market.ema_slow == 10.0
 
 
 # Cited events
@@ -272,11 +272,11 @@ def test_instruments_do_not_affect_each_other() -> None:
 
 def last_id(desk: Desk, index: int) -> str:
     """Return the id that a question cites for an instrument's price."""
-    return _last_event(desk.view, index)[0]
+    return _last_event(desk.listed[index])[0]
 
 
 def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
-    desk = Desk(BOOK)
+    desk = started(BOOK)
     named = [
         bar(1, 100.0),
         trade(2, 100.0, 7),
@@ -287,23 +287,34 @@ def test_last_id_returns_derived_and_producer_chosen_ids() -> None:
         bar(6, 100.0, interval_s=3600),
     ]
     for event in named:
-        desk.apply(event)
+        step(desk, event)
         assert last_id(desk, 0) == event.id
 
 
 def test_last_id_works_after_frames_with_and_without_stored_ids() -> None:
-    desk = Desk(BOOK)
+    desk = started(BOOK)
     frames = [
-        frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], desk.view.instruments),
-        frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], desk.view.instruments),
+        frame_of([trade(1, 100.0, 1, id="theirs"), trade(2, 10.0, 2, ETH, id="theirs too")], desk.instruments),
+        frame_of([trade(3, 100.0, 3), trade(4, 100.0, 4)], desk.instruments),
     ]
     for frame in frames:
-        assert desk.scan(frame, 0, len(frame)) == len(frame)
+        for row in frame.rows():
+            see(desk, row)
     assert last_id(desk, 0) == frames[1].id(1)
     assert last_id(desk, 1) == "theirs too"
 
 
 # Texts
+
+
+def tone_at(desk: Desk, now: int, instrument: str = BTC) -> tuple[int, float]:
+    desk.now = now
+    return text_window.tone(desk, instrument)
+
+
+def vet(desk: Desk, minutes: float, source: str = "s", score: float = 0.5) -> None:
+    desk.now = at(minutes)
+    text_window.include(desk, make_input(NewsVetted, minutes, "BTC", source=source, sentiment=score))
 
 
 def test_the_tone_is_the_mean_over_the_text_window() -> None:
@@ -321,22 +332,17 @@ def test_the_tone_is_the_mean_over_the_text_window() -> None:
         (BTC, at(11) + 1, 2, 1.0 / 3.0),
         (BTC, at(30), 0, 0.0),
     ):
-        assert scene.desk.view.tone(instrument, when) == pytest.approx((count, mean))
+        assert tone_at(scene.desk, when, instrument) == pytest.approx((count, mean))
 
 
 def test_texts_are_dropped_when_too_many_or_too_old() -> None:
-    features = MarketAgent(View(BOOK))
-
-    def vet(minutes: float) -> None:
-        fields = {"id": f"v{minutes}", "key": "BTC", "occurred_at": at(minutes), "observed_at": at(minutes)}
-        features.on_news_vetted(msgspec.convert(fields | {"source": "s", "sentiment": 0.5}, NewsVetted))
-
+    desk = started(BOOK)
     for i in range(MAX_TEXTS + 50):
-        vet(i / 1000)
-    assert len(features.state.tones) == MAX_TEXTS
-    assert features.state.tones[-1][0] == at((MAX_TEXTS + 49) / 1000)
-    vet(1000)
-    assert len(features.state.tones) == 1
+        vet(desk, i / 1000)
+    assert len(desk.texts.tones) == MAX_TEXTS
+    assert desk.texts.tones[-1][0] == at((MAX_TEXTS + 49) / 1000)
+    vet(desk, 1000)
+    assert len(desk.texts.tones) == 1
 
 
 @pytest.mark.parametrize(
@@ -344,76 +350,25 @@ def test_texts_are_dropped_when_too_many_or_too_old() -> None:
     [(BTC, {BTC}), ("BTC", {BTC}), ("ETH", {ETH}), ("WORLD", {BTC, ETH}), ("btc", {BTC, ETH})],
 )
 def test_a_text_concerns_its_own_instrument_or_all(key: str, concerned: set[str]) -> None:
-    view = View(BOOK)
-    assert set(view.concerned(key)) == concerned
+    desk = started(BOOK)
+    assert set(text_window.concerned(desk, key)) == concerned
 
 
 def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
-    view = View(make_book(["SPY@x", "QQQ@x"]))
-    concerned = {key: list(view.concerned(key)) for key in ("SPY", "SPY@x", "Fed")}
+    desk = started(make_book(["SPY@x", "QQQ@x"]))
+    concerned = {key: list(text_window.concerned(desk, key)) for key in ("SPY", "SPY@x", "Fed")}
     assert concerned == {"SPY": ["SPY@x"], "SPY@x": ["SPY@x"], "Fed": ["SPY@x", "QQQ@x"]}
-
-
-def test_feature_columns_match_the_field_order_of_their_records() -> None:
-    flat, other = [*Features._fields[:2], *Indicators._fields, "forming"], {"closes": f.CLOSED, "move": f.RETURN}
-    assert [other[name] if name in other else getattr(f, name.upper()) for name in flat] == list(range(f.FORMING + 1))
-
-
-# Compiled or not
-
-PROGRAM = """
-import sys
-from quorum.agents.desk import Desk
-from tests.agents.markets import Market
-market = Market(seed=int(sys.argv[1]), instruments=3, rows=600, kinds=(0, 1, 2), roughness=3)
-book = market.book(models=0, strategy={"rule": "ema_cross"}, breakers={"flash_move_pct": 60.0})
-by_row, by_scan = Desk(book), Desk(book)
-frame = market.frame()
-for row in range(len(frame)):
-    by_row.apply_row(frame, row, row + 1)
-    sys.stdout.buffer.write(by_row.market.state.rows.tobytes())
-lo = 0
-answered = 0
-while lo < len(frame):
-    stop = by_scan.scan(frame, lo, len(frame))
-    if stop < len(frame):
-        awaited = by_scan.strategy.wake.tolist()
-        answers = by_scan.apply_row(frame, stop, stop + 1)
-        answered += bool(answers)
-        assert answers or by_scan.strategy.wake.tolist() != awaited
-    lo = stop + 1
-assert answered > 10
-assert by_scan.snapshot() == by_row.snapshot()
-sys.stdout.buffer.write(by_row.snapshot())
-"""
-
-
-@pytest.mark.slow
-def test_uncompiled_kernels_give_the_same_bytes() -> None:
-    def run(**environment: str) -> bytes:
-        return subprocess.run(
-            [sys.executable, "-W", "error", "-c", PROGRAM, "11"],
-            cwd=ROOT,
-            env=os.environ | environment,
-            check=True,
-            capture_output=True,
-        ).stdout
-
-    compiled = run(QUORUM_KERNELS="compiled")
-    assert len(compiled) > 600 * 3 * f.COLUMNS * 8
-    assert run(QUORUM_KERNELS="interpreted", PYTHONHASHSEED="1") == compiled
 
 
 TEXTS = ((1.0, "Wire", 1.0), (5.0, "ann", -1.0), (9.0, "bob", 0.5))
 """Minute, source and score."""
 
 
-def features_with(settings: dict[str, object], texts: Sequence[tuple[float, str, float]] = TEXTS) -> MarketAgent:
-    features = MarketAgent(View(make_book([BTC], text=settings)))
-    for minutes, source, score in texts:
-        fields = {"id": f"v{minutes}", "key": "BTC", "occurred_at": at(minutes), "observed_at": at(minutes)}
-        features.on_news_vetted(msgspec.convert(fields | {"source": source, "sentiment": score}, NewsVetted))
-    return features
+def desk_with(settings: dict[str, object], texts: Sequence[tuple[float, str, float]] = TEXTS) -> Desk:
+    desk = started(make_book([BTC], text=settings))
+    for text in texts:
+        vet(desk, *text)
+    return desk
 
 
 @pytest.mark.parametrize(
@@ -427,7 +382,7 @@ def features_with(settings: dict[str, object], texts: Sequence[tuple[float, str,
     ],
 )
 def test_the_tone_is_weighted_by_source_and_age_if_configured(settings: dict[str, object], mean: float) -> None:
-    count, tone = features_with(settings).view.tone(BTC, at(9))
+    count, tone = tone_at(desk_with(settings), at(9))
     assert count == 3
     assert tone == pytest.approx(mean, rel=1e-15)
 
@@ -440,14 +395,12 @@ def test_rejects_invalid_source_weights(weights: dict[str, float]) -> None:
 
 def test_source_weights_survive_a_restart_and_expire_with_their_texts() -> None:
     settings: dict[str, object] = {"source_weights": {"wire": 3.0, "ann": 0.5}, "window_min": 5}
-    features, again = features_with(settings), MarketAgent(View(make_book([BTC], text=settings)))
-    again.restore(pack(features.state), Reindex([BTC], [BTC]))
-    late = (11.0, "ann", -0.25)
-    for copy in (features, again):
-        fields = {"id": "late", "key": "BTC", "occurred_at": at(late[0]), "observed_at": at(late[0])}
-        copy.on_news_vetted(msgspec.convert(fields | {"source": late[1], "sentiment": late[2]}, NewsVetted))
-    assert pack(again.state) == pack(features.state)
-    assert again.view.tone(BTC, at(11)) == (2, (0.5 - 0.5 * 0.25) / 1.5)
+    desk, again = desk_with(settings), desk_with(settings, ())
+    again.restore(desk.snapshot())
+    for copy in (desk, again):
+        vet(copy, 11.0, "ann", -0.25)
+    assert again.snapshot() == desk.snapshot()
+    assert tone_at(again, at(11)) == (2, (0.5 - 0.5 * 0.25) / 1.5)
 
 
 @given(
@@ -459,8 +412,8 @@ def test_a_weighted_tone_lies_between_the_lowest_and_highest_score(
     texts: list[tuple[float, str, float]], weights: dict[str, float], half: float | None
 ) -> None:
     texts.sort()
-    count, mean = features_with({"source_weights": weights, "half_life_min": half, "window_min": 60}, texts).view.tone(
-        BTC, at(60)
+    count, mean = tone_at(
+        desk_with({"source_weights": weights, "half_life_min": half, "window_min": 60}, texts), at(60)
     )
     scores = [score for _, _, score in texts]
     assert count == len(texts)
@@ -487,23 +440,23 @@ def history_of(past: Bars) -> HistoryGiven:
 def test_imported_history_gives_the_same_indicators_as_live_bars(past: Bars, later: Bars) -> None:
     """Importing history sets neither the price nor the feed that builds later bars."""
     history = history_of(past)
-    row = row_after(history)
-    assert row[f.PRICE] == row[-1] == 0.0
+    market = market_after(history)
+    assert market.price == market.source == 0.0
     both = bar_events(past + later)
-    assert (indicators(row_after(history, *both[len(past) :])) == indicators(row_after(*both))).all()
+    assert indicators(market_after(history, *both[len(past) :])) == indicators(market_after(*both))
 
 
 def test_ignores_imported_history_that_is_shorter_or_does_not_match() -> None:
     short, long = history_of([(2.0, 1.0, 1.5)]), history_of([(2.0, 1.0, 1.5)] * 3)
     seen = bar_events([(3.0, 2.0, 2.5)] * 2)
-    assert (row_after(*seen, short) == row_after(*seen)).all()
-    assert (row_after(*seen, replace(long, interval_ns=1)) == row_after(*seen)).all()
-    assert row_after(*seen, replace(long, instrument="XRP/USD@test"))[f.BARS] == 2
+    assert market_after(*seen, short) == market_after(*seen)
+    assert market_after(*seen, replace(long, interval_ns=1)) == market_after(*seen)
+    assert market_after(*seen, replace(long, instrument="XRP/USD@test")).bars == 2
 
 
 def test_imported_history_never_replaces_warm_averages() -> None:
-    desks = [Desk(make_book([BTC], features={"ema_slow": SLOW}, strategy={"rule": "ema_cross"})) for _ in range(2)]
+    desks = [started(make_book([BTC], features={"ema_slow": SLOW}, strategy={"rule": "ema_cross"})) for _ in range(2)]
     for desk, bars_seen in zip(desks, (SLOW - 1, SLOW), strict=True):
         for event in (*bar_events([(3.0, 2.0, 2.5)] * bars_seen), history_of([(2.0, 1.0, 1.5)] * 20)):
-            desk.apply(event)
-    assert [desk.market.state.rows[0, f.BARS] for desk in desks] == [20, SLOW]
+            step(desk, event)
+    assert [desk.listed[0].market.bars for desk in desks] == [20, SLOW]

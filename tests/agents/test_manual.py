@@ -6,16 +6,15 @@ from decimal import Decimal
 from typing import Any
 
 import pytest
+from msgspec import msgpack
 from msgspec.structs import replace
 
-from quorum.agents.running import continued, locked_in
-from quorum.agents.series.evaluate import NO_CODE
+from quorum.agents.running import locked_in
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import BookResumed, TradeRequested, TradeWithdrawn, UnlockRequested
-from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.runtime import REPLAY
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.command_outcome import Outcome
 from tests.agents.answers import canceled, expired, filled
@@ -44,20 +43,21 @@ def unlock(minutes: float, instrument: str = BTC) -> UnlockRequested:
 def long_by_strategy() -> Scene:
     scene = scene_of("advisory", models=0, risk={"manual_trades": True})
     fill_all(scene, scene.market(RISING))
-    assert scene.desk.portfolio.state.quantity(0) > 0
+    assert scene.held() > 0
     return scene
 
 
 def short_by_hand() -> Scene:
     scene = long_by_strategy()
     fill_all(scene, scene.send(request(4, "short")))
-    assert scene.desk.portfolio.state.quantity(0) < 0
+    assert scene.held() < 0
     return scene
 
 
 def waiting(scene: Scene, target: str) -> ConfirmationRequested:
     answers = scene.send(request(4, target, needs_confirmation=True))
     assert kinds(answers) == ["TradeProposed", "ConfirmationRequested"]
+    assert only(TradeProposed, answers).needs_confirmation
     return only(ConfirmationRequested, answers)
 
 
@@ -124,7 +124,7 @@ def test_a_denied_reversal_closes_nothing_but_a_paused_book_can_go_flat() -> Non
 def test_even_the_exit_waits_for_a_person(target: str, roles: list[str]) -> None:
     scene = long_by_strategy()
     asked = waiting(scene, target)
-    assert (asked.side, asked.target, asked.closes) == ("sell", target, scene.desk.portfolio.state.quantity(0))
+    assert (asked.side, asked.target, asked.closes) == ("sell", target, scene.held())
     assert list(orders_in(scene.send(confirm(5, asked.id)))) == roles
 
 
@@ -132,17 +132,17 @@ def test_even_the_exit_waits_for_a_person(target: str, roles: list[str]) -> None
 def test_the_strategy_goes_on_while_a_request_waits(target: str) -> None:
     scene, undisturbed = long_by_strategy(), long_by_strategy()
     asked = waiting(scene, target)
-    ids = [event.id for event in undisturbed.market(TURN, 5)]
-    assert [event.id for event in scene.market(TURN, 5)] == ids != []
+    own, others = (all_of(OrderRequested, each.market(TURN, 5)) for each in (scene, undisturbed))
+    assert [(x.role, x.quantity) for x in own] == [(x.role, x.quantity) for x in others] != []
     assert only(TradeRejected, scene.send(confirm(8, asked.id))).reason == "the position has changed since"
 
 
 def test_a_declined_request_leaves_no_trace_in_a_book_with_its_own_rule() -> None:
-    scene = Scene(rule_book(rule_file("return LONG"), risk={"manual_trades": True}), REPLAY)
+    scene = Scene(rule_book(rule_file("return LONG"), risk={"manual_trades": True}))
     fill_all(scene, scene.market(RISING))
-    before = [agent.snapshot() for agent in scene.desk.agents.values()]
+    before = msgpack.decode(scene.snapshot())[BTC] | {"wake_at": 0}
     assert kinds(scene.send(decline(4, waiting(scene, "flat").id))) == ["TradeRejected"]
-    assert [agent.snapshot() for agent in scene.desk.agents.values()] == before
+    assert msgpack.decode(scene.snapshot())[BTC] | {"wake_at": 0} == before
 
 
 @pytest.mark.parametrize(
@@ -210,12 +210,13 @@ def test_after_a_manual_exit_the_strategy_waits_for_a_new_signal(is_manual: bool
     assert targets(scene.market(TURN, 7)) == ["short"]
 
 
-@pytest.mark.parametrize(("is_allowed", "proposed"), [(True, []), (False, ["long"])])
+@pytest.mark.parametrize(("is_allowed", "proposed"), [(True, []), (False, ["flat", "long"])])
 def test_new_settings_keep_a_manual_position_unless_they_forbid_it(is_allowed: bool, proposed: list[str]) -> None:
-    before = short_by_hand().desk
-    [btc], risk = before.book.instruments, replace(before.book.risk, manual_trades=is_allowed)
-    desk = continued(before, replace(before.book, instruments=(replace(btc, id=ETH), btc), risk=risk), NO_CODE)
-    assert targets(desk.apply(bar(5, 104.0))) == proposed
+    scene = short_by_hand()
+    book = scene.desk.book
+    [btc], risk = book.instruments, replace(book.risk, manual_trades=is_allowed)
+    answers = scene.change(replace(book, instruments=(replace(btc, id=ETH), btc), risk=risk))
+    assert targets(answers + scene.send(bar(5, 104.0))) == proposed
 
 
 def test_the_operator_reads_what_risk_decided() -> None:
@@ -225,13 +226,14 @@ def test_the_operator_reads_what_risk_decided() -> None:
         (request(1, "short", needs_confirmation=True), "nothing is traded until a person confirms"),
         (request(1, "long"), "buy 50 to open, cut by max_position_pct (request "),  # also rejects the waiting one
     ):
-        assert expected in Outcome(seq=1, taken_seq=1).with_decisions(command, scene.send(command)).sentence(command, 0)
+        own = [each for each in scene.send(command) if getattr(each, "request", "") == command.id]
+        assert expected in Outcome(seq=1, taken_seq=1).with_decisions(command, own).sentence(command, 0)
 
 
 @pytest.mark.parametrize("wants", ["LONG", "[Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])
 def test_a_rule_that_returns_last_enters_again_with_its_next_signal(wants: str) -> None:
     code = rule_file(f"return last or ({wants} if bar.close == 100 else FLAT)")
-    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    scene = Scene(rule_book(code, risk={"manual_trades": True}))
     orders = all_of(OrderRequested, scene.market([100.0]) + scene.send(request(1, "flat")))
     assert targets(scene.send(*map(canceled, orders)) + scene.market([100.0, 100.0, 101.0], 2)) == []
     assert targets(scene.market([100.0], 5))[0] == "long"
@@ -239,7 +241,7 @@ def test_a_rule_that_returns_last_enters_again_with_its_next_signal(wants: str) 
 
 def test_an_add_that_is_declined_before_the_first_fill_is_the_last() -> None:
     code = rule_file("return last or [Want(0.25), Want(0.5, limit=99), Want(1, limit=98)]")
-    scene = Scene(rule_book(code, risk={"order_pct": 10, "confirm_above_notional": 3000}), REPLAY)
+    scene = Scene(rule_book(code, risk={"order_pct": 10, "confirm_above_notional": 3000}))
     opening = scene.market([100.0])
     scene.send(decline(1, only(ConfirmationRequested, opening).id))
     fill_all(scene, opening)
@@ -250,7 +252,7 @@ def test_an_add_that_is_declined_before_the_first_fill_is_the_last() -> None:
 @pytest.mark.parametrize("side", ["buy", "sell"])
 def test_closing_either_side_of_a_breakout_does_not_arm_it_again(side: str) -> None:
     code = rule_file("return last or [Want(LONG, trigger=101), Want(SHORT, trigger=99)]")
-    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    scene = Scene(rule_book(code, risk={"manual_trades": True}))
     lost, won = sorted(all_of(OrderRequested, scene.market([100.0])), key=lambda each: each.side == side)
     scene.send(filled(won, 100), clock(1.5), canceled(lost, minutes=1.5))
     fill_all(scene, scene.send(request(1.6, "flat")))
@@ -277,7 +279,7 @@ def test_an_unlocked_strategy_enters_with_the_next_bar() -> None:
 @pytest.mark.parametrize("wants", ["LONG", "last or [Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])
 @pytest.mark.parametrize("needs_confirmation", [False, True])
 def test_a_flat_during_a_pause_holds_until_it_is_unlocked(*, wants: str, needs_confirmation: bool) -> None:
-    scene = Scene(rule_book(rule_file(f"return {wants}"), risk={"manual_trades": True}), REPLAY)
+    scene = Scene(rule_book(rule_file(f"return {wants}"), risk={"manual_trades": True}))
     orders = all_of(OrderRequested, scene.market([100.0]))
     scene.send(pause(1), *(canceled(each, minutes=1) for each in orders))
     scene.send(request(1.2, "flat", needs_confirmation=needs_confirmation))
@@ -292,7 +294,7 @@ def test_a_flat_during_a_pause_holds_until_it_is_unlocked(*, wants: str, needs_c
 @pytest.mark.parametrize("trigger", ["90", "bar.close - 10"])
 def test_a_declined_stop_entry_is_not_asked_again_until_it_is_unlocked(trigger: str) -> None:
     code = rule_file(f"return Want(SHORT, trigger={trigger}) if last else LONG")
-    scene = Scene(rule_book(code, risk={"confirm_above_notional": 1}), REPLAY)
+    scene = Scene(rule_book(code, risk={"confirm_above_notional": 1}))
     fill_all(scene, scene.send(confirm(1, only(ConfirmationRequested, scene.market([100.0])).id)))
     later = scene.send(decline(2, only(ConfirmationRequested, scene.send(bar(2, 100.0))).id))
     assert targets(later + scene.send(bar(3, 101.0), bar(4, 102.0), bar(5, 103.0))) == []
@@ -302,7 +304,7 @@ def test_a_declined_stop_entry_is_not_asked_again_until_it_is_unlocked(trigger: 
 @pytest.mark.parametrize(("quiet_bars", "enters"), [(0, False), (1, True)])
 def test_a_flat_just_after_a_stop_keeps_the_rule_from_entering_again(*, quiet_bars: int, enters: bool) -> None:
     code = rule_file("return last or (Want(LONG, stop=90) if bar.close == 100 else FLAT)")
-    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    scene = Scene(rule_book(code, risk={"manual_trades": True}))
     orders = orders_in(scene.market([100.0]))
     scene.send(filled(orders["entry"], 100), filled(orders["stop"], 90, minutes=1.5))
     scene.market([95.0] * quiet_bars, 2)
@@ -311,7 +313,7 @@ def test_a_flat_just_after_a_stop_keeps_the_rule_from_entering_again(*, quiet_ba
 
 def test_a_reversal_that_the_rule_asks_for_during_a_manual_exit_is_no_new_signal() -> None:
     code = rule_file("return Want(SHORT, trigger=90) if last else LONG")
-    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    scene = Scene(rule_book(code, risk={"manual_trades": True}))
     fill_all(scene, scene.market([100.0]))
     order = only(OrderRequested, scene.send(request(1.5, "flat"), bar(2, 100.0)))
     assert targets(scene.send(filled(order, 100, minutes=2.1)) + scene.market([100.0] * 2, 3)) == []

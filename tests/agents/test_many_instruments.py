@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.desk import Desk
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderRequested
 from quorum.streams.ops.changes import change_request
-from tests.agents.builders import bar, kill, make_book
+from tests.agents.builders import kill, make_book
 from tests.agents.scene import all_of
 from tests.agents.test_running import WIDE, Stage
 
@@ -22,7 +19,7 @@ def test_a_kill_switch_closes_any_number_of_positions() -> None:
     for name in NAMES[:128]:
         stage.set_position(key=name)
     answers = stage.send(kill(2))
-    assert tuple(order.instrument for order in all_of(OrderRequested, answers)) == NAMES[:128]
+    assert [order.instrument for order in all_of(OrderRequested, answers)] == sorted(NAMES[:128])
 
 
 def test_new_dates_close_the_position_of_a_former_member_and_keep_others_from_opening_one() -> None:
@@ -43,15 +40,3 @@ def test_settings_that_fit_no_kafka_message_are_refused() -> None:
     assert change_request(make_book(NAMES[:650]), "ann").settings.count("/USD@x") == 650
     with pytest.raises(BookError, match="1,000 instruments"):
         change_request(make_book(NAMES[:1_000]), "ann")
-
-
-def test_a_look_ahead_that_copies_only_some_windows_equals_the_rows_one_by_one() -> None:
-    names = NAMES[:600]
-    book = make_book(names, breakers={"max_move_pct": 10.0})
-    prices = [85.0 if n == 500 else 100.0 + n % 3 for n in range(600)]
-    rows = [bar(1 + n // 200, price, key=names[3 * (n % 200)]) for n, price in enumerate(prices)]
-    frame, bulk, single = Frame.of_events(rows, names), Desk(book), Desk(book)
-    answers = list(bulk.apply_frame(frame, 0))
-    assert answers == [answer for n in range(len(rows)) for answer in single.apply_row(frame, n, n)]
-    assert [each.seq for each in all_of(BreakerTripped, answers)] == [500]
-    assert bulk.snapshot() == single.snapshot()

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.desk import Desk
+from quorum.agents.settings import started
+from quorum.agents.step import step
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.execution import OrderFilled
@@ -165,14 +166,14 @@ def test_the_accounts_match_an_independent_ledger(fills: list[tuple[str, str, An
     scene, ledger = account_scene(), Ledger()
     last = dict.fromkeys(MULTIPLIERS, Fraction(100))
     for number, (key, side, size, price, fee) in enumerate(fills, start=1):
-        held = scene.desk.portfolio.state.quantity(scene.desk.view.index_of[key])
+        held = scene.held(key)
         quantity = abs(held) * (2 if size == "turn" else 1) if isinstance(size, str) else size
         if isinstance(size, str):
             side = "sell" if held > 0 else "buy"  # noqa: PLW2901
         if not quantity:
             continue
         event = fill_of(number, key, side, str(quantity), str(price), str(fee), minutes=number - 0.5)
-        changed = only(PositionChanged, scene.send(event))
+        changed = only(PositionChanged, scene.record(event))
         sign = 1 if side == "buy" else -1
         realised = ledger.fill(key, sign * Fraction(quantity), Fraction(price), Fraction(fee))
         assert Fraction(changed.quantity) == ledger.quantity[key]
@@ -182,7 +183,7 @@ def test_the_accounts_match_an_independent_ledger(fills: list[tuple[str, str, An
         assert abs(Fraction(changed.total_realised_pnl) - ledger.realised) < CENT / 1000
         assert abs(Fraction(changed.average_price) - ledger.average[key]) < CENT / 1000
         last[key] = Fraction(price)
-        scene.send(trade(number - 0.4, float(price), number, key))
+        scene.record(trade(number - 0.4, float(price), number, key))
         check_mark(scene, ledger, number, last)
 
 
@@ -192,10 +193,10 @@ def test_the_accounts_do_not_depend_on_the_decimal_context(
     fills: list[tuple[str, str, Any, Decimal, Decimal]],
 ) -> None:
     def run() -> list[Event]:
-        desk, emitted = Desk(account_scene().desk.book), list[Event]()
+        desk, emitted = started(account_scene().desk.book), list[Event]()
         for number, (key, side, size, price, fee) in enumerate(fills):
             quantity = "1.5" if isinstance(size, str) else str(size)
-            emitted += desk.apply(fill_of(number, key, side, quantity, str(price), str(fee)))
+            emitted += step(desk, fill_of(number, key, side, quantity, str(price), str(fee)))
         return emitted
 
     expected = run()

@@ -9,11 +9,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.agents.common.sizing import SIDE_OF
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import BreakerTripped, Clamp, ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, proposal, rejected, vote
+from tests.agents.answers import filled, rejected, vote, wants
 from tests.agents.builders import (
     BTC,
     ETH,
@@ -25,9 +27,18 @@ from tests.agents.builders import (
     pause,
     resume,
     rules,
+    target_book,
 )
 from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import fill_all, rejection_of, risk_of, risk_scene, set_position
+from tests.agents.trading import (
+    LOOSE_LIMITS,
+    abandon,
+    fill_all,
+    rejection_of,
+    risk_scene,
+    set_position,
+    targets,
+)
 
 # Sizing
 
@@ -46,10 +57,10 @@ from tests.agents.trading import fill_all, rejection_of, risk_of, risk_scene, se
 def test_order_size_follows_from_equity_conviction_and_settings(
     risk: dict[str, Any], conviction: float, quantity: str | None
 ) -> None:
-    scene = risk_scene(**risk)
-    answers = scene.send(proposal(1, "long", 100.0, conviction=conviction))
+    scene = Scene(make_book(risk=LOOSE_LIMITS | risk))
+    answers = scene.send(clock(0), bar(1, 100.0), vote(1, "BUY", confidence=conviction))
     if quantity is None:
-        assert rejection_of(answers) == ("too small", "min_notional", "1", "0.15")
+        assert rejection_of(answers) == ("too small", "min_notional", "1", "0.1")
         return
     approval = only(TradeApproved, answers)
     assert (approval.side, approval.quantity) == ("buy", Decimal(quantity))
@@ -59,12 +70,12 @@ def test_order_size_follows_from_equity_conviction_and_settings(
 
 def test_a_size_is_rounded_down_to_whole_lots() -> None:
     scene = risk_scene(3.0, {"id": BTC, "lot_size": "0.25"})
-    assert only(TradeApproved, scene.send(proposal(1, "long", 3.0))).quantity == Decimal("3333.25")
+    assert only(TradeApproved, scene.send(wants(1, "long"))).quantity == Decimal("3333.25")
 
 
 def test_sizing_accounts_for_the_contract_multiplier() -> None:
     scene = risk_scene(50.0, {"id": BTC, "lot_size": "1", "multiplier": "50"})
-    assert only(TradeApproved, scene.send(proposal(1, "long", 50.0))).quantity == 4
+    assert only(TradeApproved, scene.send(wants(1, "long"))).quantity == 4
 
 
 @pytest.mark.parametrize(
@@ -79,12 +90,12 @@ def test_a_too_small_trade_names_the_limit_that_reduced_it(
     risk: dict[str, Any], refusal: tuple[str, str, str, str]
 ) -> None:
     scene = risk_scene(100.0, {"id": BTC, "min_notional": "1000"}, **({"order_pct": 0.999} | risk))
-    assert rejection_of(scene.send(proposal(1, "long", 100.0))) == refusal
+    assert rejection_of(scene.send(wants(1, "long"))) == refusal
 
 
 def test_rejects_an_order_of_less_than_one_lot() -> None:
     scene = risk_scene(100.0, {"id": BTC, "lot_size": "1000", "min_notional": "0"})
-    assert rejection_of(scene.send(proposal(1, "long", 100.0))) == ("too small", "lot_size", "1000", "10000")
+    assert rejection_of(scene.send(wants(1, "long"))) == ("too small", "lot_size", "1000", "0")
 
 
 @pytest.mark.parametrize(
@@ -107,7 +118,7 @@ def test_rejects_an_order_of_less_than_one_lot() -> None:
 def test_every_cut_is_recorded_in_the_approval(
     risk: dict[str, Any], clamps: tuple[tuple[str, str, str, str], ...]
 ) -> None:
-    approval = only(TradeApproved, risk_scene(**risk).send(proposal(1, "short", 100.0)))
+    approval = only(TradeApproved, risk_scene(**risk).send(wants(1, "short")))
     expected = tuple(
         Clamp(limit=limit, value=Decimal(value), before=Decimal(before), after=Decimal(after))
         for limit, value, before, after in clamps
@@ -119,17 +130,18 @@ def test_every_cut_is_recorded_in_the_approval(
 def test_positions_in_other_instruments_use_up_the_exposure() -> None:
     scene = risk_scene(100.0, BTC, ETH, max_exposure_pct=15.0)
     assert set_position(scene, "short", key=BTC) == -100
-    approval = only(TradeApproved, scene.send(proposal(1, "long", 100.0, ETH)))
+    approval = only(TradeApproved, scene.send(wants(1, "long", ETH)))
     assert (approval.quantity, approval.clamps[0].limit) == (Decimal(50), "max_exposure_pct")
 
 
 def test_a_working_entry_uses_up_the_exposure_until_it_ends() -> None:
     scene = risk_scene(100.0, BTC, ETH, max_exposure_pct=15.0)
-    order = only(OrderRequested, scene.send(proposal(1, "long", 100.0, BTC)))
-    approval = only(TradeApproved, scene.send(proposal(1, "long", 100.0, ETH)))
+    order = only(OrderRequested, scene.send(wants(1, "long", BTC)))
+    approval = only(TradeApproved, scene.send(wants(1, "long", ETH)))
     assert approval.quantity == 50
-    scene.send(rejected(only(OrderRequested, scene.emitted[-1:])), rejected(order))
-    assert only(TradeApproved, scene.send(proposal(1.1, "long", 100.0, ETH))).quantity == 100
+    abandon(scene, only(OrderRequested, scene.emitted[-1:]))
+    abandon(scene, order)
+    assert only(TradeApproved, scene.send(wants(1.1, "long", ETH))).quantity == 100
 
 
 @pytest.mark.parametrize(
@@ -143,7 +155,7 @@ def test_a_working_entry_uses_up_the_exposure_until_it_ends() -> None:
 )
 def test_an_entry_carries_its_tightest_limit_as_max_notional(risk: dict[str, Any], max_notional: str) -> None:
     """It applies at the fill price, which may be worse than the price used for sizing."""
-    answers = risk_scene(**risk).send(proposal(1, "long", 100.0))
+    answers = risk_scene(**risk).send(wants(1, "long"))
     assert only(TradeApproved, answers).max_notional == Decimal(max_notional)
     assert only(OrderRequested, answers).max_notional == Decimal(max_notional)
 
@@ -151,23 +163,23 @@ def test_an_entry_carries_its_tightest_limit_as_max_notional(risk: dict[str, Any
 def test_positions_in_other_instruments_reduce_max_notional() -> None:
     scene = risk_scene(100.0, BTC, ETH, max_exposure_pct=35.0)
     set_position(scene, "short", key=BTC)
-    assert only(OrderRequested, scene.send(proposal(1, "long", 100.0, ETH))).max_notional == Decimal(25_000)
+    assert only(OrderRequested, scene.send(wants(1, "long", ETH))).max_notional == Decimal(25_000)
 
 
 # Prices
 
 
-def test_prices_are_rounded_to_ticks_but_the_notional_is_not() -> None:
+def test_levels_are_rounded_to_ticks_but_the_notional_is_not() -> None:
     scene = risk_scene(100.004, {"id": BTC, "tick_size": "0.01"}, confirm_above_notional=10_000.0)
-    answers = scene.send(proposal(1, "long", 100.004, stop_price=98.121, target_price=103.999))
+    answers = scene.send(wants(1, "long", stop=98.121, take_profit=103.999))
     approval = only(TradeApproved, answers)
-    assert (str(approval.price), str(approval.stop_price), str(approval.target_price)) == ("100", "98.12", "104")
+    assert (str(approval.price), str(approval.stop_price), str(approval.target_price)) == ("100.004", "98.12", "104")
     assert approval.quantity == Decimal("99.996")
 
 
 def test_the_confirmation_threshold_uses_the_unrounded_price() -> None:
     scene = risk_scene(0.0149, {"id": BTC, "tick_size": "0.01"}, confirm_above_notional=8_000.0)
-    assert only(ConfirmationRequested, scene.send(proposal(1, "long", 0.0149))).notional == Decimal(10000)
+    assert only(ConfirmationRequested, scene.send(wants(1, "long"))).notional == Decimal(10000)
 
 
 def test_below_one_tick_entries_are_rejected_but_exits_are_allowed() -> None:
@@ -175,79 +187,82 @@ def test_below_one_tick_entries_are_rejected_but_exits_are_allowed() -> None:
     set_position(scene, "long", price=0.02)
     scene.send(bar(2, 0.004))
     reason = ("price below one tick", "tick_size", "0.01", "0.004")
-    answers = scene.send(proposal(2, "flat", 0.004))
-    assert only(TradeApproved, answers).price == Decimal("0.01")
+    answers = scene.send(wants(2, "flat"))
+    assert only(TradeApproved, answers).reduce_only
     scene.send(filled(only(OrderRequested, answers), "0.01"))
-    assert rejection_of(scene.send(proposal(2.1, "long", 0.004))) == reason
+    assert rejection_of(scene.send(wants(2.1, "long"))) == reason
 
 
 # Refusals
 
 
-def test_rejects_a_target_that_is_already_held() -> None:
+def test_a_target_that_is_already_held_causes_no_trade() -> None:
     scene = risk_scene()
-    assert rejection_of(scene.send(proposal(1, "flat", 100.0)))[0] == "already flat"
+    assert targets(scene.send(wants(1, "flat"))) == []
     set_position(scene, "long")
-    assert rejection_of(scene.send(proposal(1.1, "long", 100.0)))[0] == "already long"
+    assert scene.send(bar(2, 50.0), wants(2, "long")) == []
 
 
 def test_a_paused_book_opens_nothing_until_resumed() -> None:
     scene = risk_scene()
     assert only(AlertRaised, scene.send(pause(1))).severity == "warning"
-    assert rejection_of(scene.send(proposal(1, "long", 100.0)))[0] == "paused"
-    assert only(AlertRaised, scene.send(resume(1))).severity == "info"
-    only(TradeApproved, scene.send(proposal(1.1, "long", 100.0)))
+    assert rejection_of(scene.send(wants(1, "long")))[0] == "paused"
+    answers = scene.send(resume(1))
+    assert only(AlertRaised, answers).severity == "info"
+    only(TradeApproved, answers)
 
 
 def test_the_kill_switch_blocks_entries_until_the_book_is_resumed() -> None:
     scene = risk_scene()
     assert only(AlertRaised, scene.send(kill(1))).severity == "critical"
-    assert rejection_of(scene.send(proposal(1, "long", 100.0)))[0] == "kill switch"
-    scene.send(resume(1))
-    only(TradeApproved, scene.send(proposal(1.1, "long", 100.0)))
+    assert rejection_of(scene.send(wants(1, "long")))[0] == "kill switch"
+    only(TradeApproved, scene.send(resume(1)))
 
 
 def test_rejects_shorting_an_instrument_that_is_not_shortable() -> None:
     scene = risk_scene(100.0, {"id": BTC, "shortable": False})
-    assert rejection_of(scene.send(proposal(1, "short", 100.0)))[0] == "not shortable"
+    assert rejection_of(scene.send(wants(1, "short")))[0] == "not shortable"
 
 
 def test_rejects_an_entry_on_a_stale_price() -> None:
     scene = risk_scene(max_price_age_s=60)
-    scene.send(rejected(only(OrderRequested, scene.send(proposal(2, "long", 100.0)))))
+    abandon(scene, only(OrderRequested, scene.send(wants(2, "long"))))
     expected = ("stale price", "max_price_age_s", "60", "61")
-    assert rejection_of(scene.send(proposal(2 + 1 / 60, "long", 100.0))) == expected
+    assert rejection_of(scene.send(wants(2 + 1 / 60, "long"))) == expected
 
 
 @pytest.mark.parametrize(("target", "stop"), [("long", 100.0), ("long", 100.5), ("short", 100.0), ("short", 99.5)])
 def test_rejects_an_entry_that_its_own_stop_would_close_at_once(target: str, stop: float) -> None:
-    answers = risk_scene().send(proposal(1, target, 100.0, stop_price=stop))
-    assert rejection_of(answers) == ("the price has passed the stop", "stop_price", str(stop), "100.0")
+    answers = risk_scene().send(wants(1, target, stop=stop))
+    assert rejection_of(answers) == ("the price has passed the stop", "stop_price", f"{stop:g}", "100.0")
 
 
 @pytest.mark.parametrize(("distance", "limit"), [(100.0, None), (250.0, None), (99.999, None), (60.0, 60.0)])
 def test_rejects_an_entry_whose_stop_would_not_be_above_zero(distance: float, limit: float | None) -> None:
-    answers = risk_scene().send(proposal(1, "long", 100.0, stop_distance=distance, limit_price=limit))
-    assert rejection_of(answers)[:2] == ("the stop is too wide", "stop_distance")
-    only(TradeApproved, risk_scene().send(proposal(1, "short", 100.0, stop_distance=distance)))
-    only(TradeApproved, risk_scene().send(proposal(1, "long", 100.0, stop_distance=99.99)))
+    def answers(side: str, distance: float, limit: float | None = None) -> list[Event]:
+        scene = Scene(target_book(strategy={"stop_atr": distance / 10}))
+        return scene.send(*(bar(minute, 100.0, 105.0, 95.0) for minute in (1, 2, 3)), wants(3, side, limit=limit))
+
+    assert rejection_of(answers("long", distance, limit))[:2] == ("the stop is too wide", "stop_distance")
+    only(TradeApproved, answers("short", distance))
+    only(TradeApproved, answers("long", 99.99))
 
 
 def test_rejects_entries_beyond_the_daily_limit() -> None:
     scene = risk_scene(max_orders_per_day=2, max_price_age_s=10**6)
     for minutes in (1, 2):
-        scene.send(rejected(only(OrderRequested, scene.send(proposal(minutes, "long", 100.0)))))
-    assert rejection_of(scene.send(proposal(3, "long", 100.0))) == ("too many orders", "max_orders_per_day", "2", "2")
-    only(OrderRequested, scene.send(proposal(1440, "long", 100.0)))
+        abandon(scene, only(OrderRequested, scene.send(wants(minutes, "long"))))
+    assert rejection_of(scene.send(wants(3, "long"))) == ("too many orders", "max_orders_per_day", "2", "2")
+    only(OrderRequested, scene.send(wants(1440, "long")))
 
 
 def test_exits_stops_and_targets_do_not_count_towards_the_daily_limit() -> None:
     scene = risk_scene(max_orders_per_day=2)
     for minutes in (1, 2):
-        assert set_position(scene, "long", minutes, stop_price=90.0, target_price=110.0) == 100
+        assert set_position(scene, "long", minutes, stop=90.0, take_profit=110.0) == 100
         assert set_position(scene, "flat", minutes + 0.5) == 0
     assert [order.role for order in all_of(OrderRequested, scene.emitted)] == ["stop", "target", "entry", "exit"] * 2
-    assert rejection_of(scene.send(proposal(3, "long", 100.0)))[0] == "too many orders"
+    assert rejection_of(scene.send(wants(3, "long")))[0] == "too many orders"
 
 
 # Changed limits
@@ -259,10 +274,10 @@ def test_changed_limits_apply_at_once_and_survive_a_restart() -> None:
     assert (alert.severity, alert.refuses) == ("info", "")
     other = Scene(scene.desk.book)
     other.desk.restore(scene.snapshot())
-    for limits in (risk_of(scene).state.limits, risk_of(other).state.limits):
+    for limits in (scene.desk.limits, other.desk.limits):
         assert (limits.order_pct, limits.max_orders_per_day, limits.confirm_within_s) == (5.0, 3, 30)
         assert type(limits.max_orders_per_day) is int
-    assert only(TradeApproved, scene.send(proposal(1, "long", 100.0))).quantity == 50
+    assert only(TradeApproved, scene.send(wants(1, "long"))).quantity == 50
 
 
 @pytest.mark.parametrize(
@@ -283,9 +298,9 @@ def test_an_invalid_limit_changes_nothing_and_raises_an_alert(changes: dict[str,
     alert = only(AlertRaised, scene.send(rules(1, **changes)))
     assert alert.severity == "warning"
     assert named in alert.text
-    assert risk_of(scene).state.limits == scene.desk.book.risk
-    assert risk_of(scene).state.changes == {}
-    assert len(scene.desk.snapshot()) - len(before) < 600, "only the id of the event is remembered"
+    assert scene.desk.limits == scene.desk.book.risk
+    assert scene.desk.breakers.changed_limits == {}
+    assert len(scene.desk.snapshot()) - len(before) < 1_100, "only its id is remembered, as seen and as the last cause"
 
 
 # No approval exceeds a limit: the scene's witness checks each one
@@ -306,7 +321,7 @@ def risky_books(draw: st.DrawFn) -> Book:
         for name in (BTC, ETH)
     ]
     limit = st.floats(0.1, 200.0)
-    return make_book(
+    return target_book(
         instruments,
         risk={
             "order_pct": draw(limit),
@@ -336,12 +351,12 @@ def test_no_approval_exceeds_any_limit(book: Book, day: list[tuple[str, str, flo
     scene.send(clock(0))
     prices = {BTC: 100.0, ETH: 3.0}
     waiting: list[str] = []
-    for minute, (key, target, conviction, move, what) in enumerate(day, start=1):
+    for minute, (key, target, size, move, what) in enumerate(day, start=1):
         prices[key] = min(1e6, max(1e-3, prices[key] * move))
         scene.send(*(bar(minute, price, key=name) for name, price in prices.items()))
         if what in ("pause", "resume"):
             scene.send(pause(minute) if what == "pause" else resume(minute))
-        answers = scene.send(proposal(minute, target, prices[key], key, conviction=conviction))
+        answers = scene.send(wants(minute, size * SIDE_OF[target], key))
         waiting += [request.id for request in all_of(ConfirmationRequested, answers)]
         if what == "confirm" and waiting:
             answers += scene.send(confirm(minute, waiting.pop(0)))
@@ -353,9 +368,9 @@ def test_no_approval_exceeds_any_limit(book: Book, day: list[tuple[str, str, flo
 
 def test_the_scene_catches_an_approval_beyond_a_limit() -> None:
     scene = risk_scene(max_position_pct=5.0)
-    risk_of(scene).state.exact["max_position_pct"] = Decimal(100)
+    scene.desk.exact["max_position_pct"] = Decimal(100)
     with pytest.raises(AssertionError):
-        scene.send(proposal(1, "long", 100.0))
+        scene.send(wants(1, "long"))
 
 
 def test_an_entry_that_awaits_confirmation_does_not_hold_back_the_exit_of_its_reversal() -> None:
@@ -372,26 +387,26 @@ def test_an_entry_that_awaits_confirmation_does_not_hold_back_the_exit_of_its_re
 
 def test_a_rejection_lists_every_loss_limit_that_is_broken() -> None:
     limits = {"max_daily_loss_pct": 2, "max_drawdown_pct": 2}
-    scene = Scene(make_book([BTC, ETH], risk={"order_pct": 20}, breakers=limits))
+    scene = Scene(target_book([BTC, ETH], risk={"order_pct": 20}, breakers=limits))
     scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
     set_position(scene, "long")
     scene.send(bar(2, 80.0), bar(2, 100.0, key=ETH))
-    rejection = only(TradeRejected, scene.send(proposal(2, "long", 100.0, ETH)))
+    rejection = only(TradeRejected, scene.send(wants(2, "long", ETH)))
     assert {check.limit for check in rejection.checks} >= limits.keys()
 
 
 @pytest.mark.parametrize(("price", "trips"), [(60, False), (199, False), (201, True), (9, True)])
 def test_a_fill_inside_a_bar_that_has_crashed_is_plausible(price: int, trips: bool) -> None:
     scene = risk_scene()
-    order = only(OrderRequested, scene.send(proposal(1, "long", 100.0)))
+    order = only(OrderRequested, scene.send(wants(1, "long")))
     scene.send(bar(2, 20.0))
-    answers = scene.desk.apply(filled(order, price, minutes=2))
+    answers = scene.send(filled(order, price, minutes=2))
     assert bool(all_of(BreakerTripped, answers)) is trips
 
 
 @pytest.mark.parametrize(("close", "trips"), [(40.0, False), (100.0, True)])
 def test_a_simulated_fill_before_its_bar_is_judged_by_that_bar(close: float, trips: bool) -> None:
     scene = risk_scene()
-    order = only(OrderRequested, scene.send(proposal(1, "long", 100.0)))
+    order = only(OrderRequested, scene.send(wants(1, "long")))
     inputs = filled(order, 40, minutes=2), bar(2, close), clock(2)
-    assert [bool(all_of(BreakerTripped, scene.desk.apply(each))) for each in inputs] == [False, False, trips]
+    assert [bool(all_of(BreakerTripped, scene.record(each))) for each in inputs] == [False, False, trips]

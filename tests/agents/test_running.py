@@ -11,7 +11,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum.agents.common import seen
-from quorum.agents.running import RunningBook
+from quorum.agents.running import RunningBook, positions_in
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.errors import StoppedError
@@ -31,15 +31,30 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import accepted, canceled, filled, no_verdict, proposal, verdict, vote
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, kill, make_book, make_input, news, pause, resume, rules
-from tests.agents.scene import all_of, kinds, only
+from tests.agents.answers import accepted, canceled, filled, no_verdict, verdict, vote, wants
+from tests.agents.builders import (
+    BTC,
+    ETH,
+    bar,
+    clock,
+    confirm,
+    kill,
+    make_book,
+    make_input,
+    news,
+    pause,
+    resume,
+    rules,
+    target_book,
+)
+from tests.agents.invariants import step_or_vote
+from tests.agents.scene import all_of, journaled, kinds, only, tick_of
 
 WIDE = {"order_pct": 10.0, "max_position_pct": 100.0, "max_exposure_pct": 1000.0, "max_price_age_s": 10**6}
 
 
 class Stage:
-    """Feeds a running book one event at a time."""
+    """Feeds a running book one moment at a time. It trades on votes if it has `models`, else on stated targets."""
 
     def __init__(self, *instruments: Any, **sections: Any) -> None:
         self.running, self.seq, self.sections = RunningBook("book"), 0, sections
@@ -59,9 +74,18 @@ class Stage:
     def send(self, *events: Event) -> list[Event]:
         answers: list[Event] = []
         for event in events:
-            self.seq += 1
-            answers += self.running.process([replace(event, book="book", seq=self.seq)])
+            answers += self.record(event)
+            while self.running.desk and self.running.due <= self.desk.now:
+                answers += self.record(tick_of(self.desk))
         return answers
+
+    def record(self, event: Event) -> list[Event]:
+        self.seq += 1
+        entry = journaled(event, "book", self.seq)
+        return step_or_vote(self.desk, entry) if type(entry) is ConsensusReached else self.running.process(entry)
+
+    def held(self, key: str = BTC) -> Decimal:
+        return positions_in(self.desk).get(key, Decimal(0))
 
     def change(self, minutes: float, *instruments: Any, **sections: Any) -> list[Event]:
         """Request the stage's initial settings with the given changes."""
@@ -70,7 +94,7 @@ class Stage:
             name: settings.get(name, {}) | section if isinstance(section, dict) else section
             for name, section in sections.items()
         }
-        book = make_book(instruments or (BTC,), **settings)
+        book = (make_book if "models" in settings else target_book)(instruments or (BTC,), **settings)
         return self.send(make_input(BookChangeRequested, minutes, "book", operator="ann", settings=settings_of(book)))
 
     def fill(self, answers: Iterable[Event], price: float = 100.0) -> list[Event]:
@@ -78,12 +102,12 @@ class Stage:
 
     def set_position(self, target: str = "long", minutes: float = 1, key: str = BTC, **levels: Any) -> list[Event]:
         """Move the book to a position; return the events that led to it."""
-        answers = self.send(proposal(minutes, target, 100.0, key, **levels))
+        answers = self.send(wants(minutes, target, key, **levels))
         self.fill(answers)
         return answers
 
     def equity(self) -> Decimal:
-        equity: Decimal = self.desk.view.equity()
+        equity: Decimal = self.desk.equity()
         return equity
 
 
@@ -96,7 +120,7 @@ def retire(minutes: float) -> Event:
 
 def test_a_journal_that_does_not_start_with_settings_stops_the_book() -> None:
     with pytest.raises(StoppedError, match="does not begin with the book's settings"):
-        RunningBook("book").process([replace(clock(0), book="book", seq=1)])
+        RunningBook("book").process(replace(clock(0), book="book", seq=1))
 
 
 def test_a_book_with_refused_initial_settings_waits_for_valid_ones() -> None:
@@ -130,20 +154,20 @@ def test_a_fill_repeated_much_later_is_not_booked_again(monkeypatch: pytest.Monk
     monkeypatch.setattr(seen, "MAX_SEEN", 1)
     monkeypatch.setattr(seen, "MAX_FILLS", 2)
     stage = Stage()
-    fill = filled(all_of(OrderRequested, stage.send(proposal(1, "long", 100.0)))[0], 100.0)
+    fill = filled(all_of(OrderRequested, stage.send(wants(1, "long")))[0], 100.0)
     assert "PositionChanged" in kinds(stage.send(fill))
     stage.send(clock(2), clock(3))
     assert stage.send(fill) == []
-    stage.desk.orders.state.done.clear()
     for n in range(2, 6):
         stage.send(
             replace(fill, id=f"by hand {n}", order="by hand", occurred_at=fill.occurred_at + n, quantity=Decimal(1))
         )
-    cash = stage.desk.portfolio.state.cash
-    answers = stage.send(clock(9), fill)
+    cash = stage.desk.accounts.cash
+    stage.send(resume(9))
+    answers = stage.record(fill)
     assert kinds(answers) == ["AlertRaised", "BreakerTripped"]
-    assert "a fill was not booked" in only(AlertRaised, answers).text
-    assert stage.desk.portfolio.state.cash == cash
+    assert "was not booked" in only(AlertRaised, answers).text
+    assert stage.desk.accounts.cash == cash
 
 
 # Cash and equity
@@ -176,7 +200,7 @@ def test_short_sale_proceeds_cannot_be_paid_out() -> None:
     stage = Stage(cash="100000", risk=WIDE | {"order_pct": 90.0})
     stage.set_position("short")
     stage.send(bar(2, 140.0))
-    assert stage.desk.portfolio.state.cash == 190_000
+    assert stage.desk.accounts.cash == 190_000
     assert "only 64000 is free" in only(BookChangeRefused, stage.change(2, cash="1000")).reason
 
 
@@ -194,7 +218,7 @@ def test_a_tripped_breaker_outlives_the_removal_of_its_rule() -> None:
     stage.set_position()
     assert only(BreakerTripped, stage.send(bar(2, 50.0))).rule == "drawdown"
     stage.change(3, breakers={"max_drawdown_pct": None})
-    assert only(TradeRejected, stage.send(proposal(4, "short", 50.0))).reason == "breaker"
+    assert only(TradeRejected, stage.send(wants(4, "short"))).reason == "breaker"
     assert only(BreakerReset, stage.send(resume(5))).reason == "operator"
 
 
@@ -203,16 +227,15 @@ def test_the_kill_switch_survives_settings_changes() -> None:
     stage.send(kill(1))
     stage.change(2, BTC, ETH, "NEW/USD@x")
     stage.send(bar(3, 100.0, key="NEW/USD@x"))
-    for k, key in enumerate((BTC, ETH, "NEW/USD@x")):
-        assert stage.desk.view.kept_flat_by(k)
-        assert only(TradeRejected, stage.send(proposal(4, "long", 100.0, key))).reason == "kill switch"
-    stage.send(resume(5))
-    assert not any(map(stage.desk.view.kept_flat_by, range(3)))
+    for key in (BTC, ETH, "NEW/USD@x"):
+        assert stage.desk.constrained(stage.desk.holdings[key], "close")
+        assert only(TradeRejected, stage.send(wants(4, "long", key))).reason == "kill switch"
+    assert len(all_of(OrderRequested, stage.send(resume(5)))) == 3
 
 
 def test_an_operators_limit_is_kept_unless_new_settings_change_it() -> None:
     def limits() -> Any:
-        return stage.desk.view.risk.limits
+        return stage.desk.limits
 
     stage = Stage()
     stage.send(rules(1, order_pct=3.0, max_position_pct=7.0))
@@ -241,14 +264,14 @@ def test_only_a_looser_setting_loosens_an_operators_limit(
     stage.change(1, risk={name: old}, strategy=strategy)
     stage.send(rules(2, **{name: commanded}))
     stage.change(3, risk={name: new}, strategy=strategy)
-    assert getattr(stage.desk.view.risk.limits, name) == expected
+    assert getattr(stage.desk.limits, name) == expected
 
 
 def test_the_daily_entry_count_survives_a_settings_change() -> None:
     stage = Stage(BTC, ETH, risk=WIDE | {"max_orders_per_day": 2})
     stage.set_position()
     stage.change(2, ETH, BTC, risk={"max_orders_per_day": 1})
-    assert only(TradeRejected, stage.send(proposal(3, "long", 100.0, ETH))).reason == "too many orders"
+    assert only(TradeRejected, stage.send(wants(3, "long", ETH))).reason == "too many orders"
 
 
 # Orders
@@ -256,10 +279,10 @@ def test_the_daily_entry_count_survives_a_settings_change() -> None:
 
 def test_a_settings_change_rejects_trades_awaiting_confirmation() -> None:
     stage = Stage(BTC, ETH, risk=WIDE | {"confirm_above_notional": 9_000.0, "order_pct": 5.0})
-    entry = only(OrderRequested, stage.send(proposal(1, "long", 100.0)))
+    entry = only(OrderRequested, stage.send(wants(1, "long")))
     stage.change(1.5, BTC, ETH, risk={"order_pct": 10.0})
-    stage.send(canceled(entry))
-    asked = only(ConfirmationRequested, stage.send(proposal(2, "long", 100.0, ETH)))
+    stage.send(wants(1.5, "flat"), canceled(entry))
+    asked = only(ConfirmationRequested, stage.send(wants(2, "long", ETH)))
     answers = stage.change(3, BTC, ETH)
     assert only(TradeRejected, answers).reason == "new settings"
     assert only(AlertRaised, stage.send(confirm(4, asked.id))).severity == "warning"
@@ -267,19 +290,19 @@ def test_a_settings_change_rejects_trades_awaiting_confirmation() -> None:
 
 def test_a_canceled_stop_is_requested_again_at_the_new_tick_size() -> None:
     stage = Stage({"id": BTC, "tick_size": "0.01"})
-    orders = all_of(OrderRequested, stage.set_position(stop_price=90.13, target_distance=10.07))
-    assert [(o.trigger_price, o.trigger_distance) for o in orders[:2]] == [
+    orders = all_of(OrderRequested, stage.set_position(stop=90.13, take_profit_pct=10.07))
+    assert [(o.trigger_price, o.trigger_pct) for o in orders[:2]] == [
         (Decimal("90.13"), None),
         (None, Decimal("10.07")),
     ]
     stage.change(2, {"id": BTC, "tick_size": "0.5"})
     again = [only(OrderRequested, stage.send(canceled(order))) for order in orders[:2]]
-    assert [(o.trigger_price, o.trigger_distance) for o in again] == [(Decimal(90), None), (None, Decimal(10))]
+    assert [o.trigger_price for o in again] == [Decimal(90), Decimal("110.5")]
 
 
 def test_a_closing_instrument_is_closed_removed_and_can_be_added_again() -> None:
     stage = Stage(BTC, ETH)
-    orders = all_of(OrderRequested, stage.set_position(stop_price=90.0))
+    orders = all_of(OrderRequested, stage.set_position(stop=90.0))
     refused = only(BookChangeRefused, stage.change(2, ETH))
     assert refused.reason.startswith(f"{BTC}: cannot leave the book with a position of 100 and 1 working order")
     answers = stage.change(3, {"id": BTC, "closing": True}, ETH)
@@ -289,20 +312,20 @@ def test_a_closing_instrument_is_closed_removed_and_can_be_added_again() -> None
     assert kinds(stage.change(4, ETH)) == ["BookChanged"]
     late = only(OrderRequested, answers)
     assert stage.send(accepted(late), bar(5, 100.0)) == [], "on its way as the instrument left"
-    assert [event for event in stage.send(filled(late, 100.0)) if isinstance(event, BreakerTripped)]
+    assert [event for event in stage.send(filled(late, 100.0, number=1)) if isinstance(event, BreakerTripped)]
     stage.send(resume(5))
     stage.change(6, BTC, ETH)
-    assert stage.desk.portfolio.state.quantity(0) == 0
+    assert stage.held() == 0
     stage.send(bar(7, 100.0))
-    assert all_of(OrderRequested, stage.send(proposal(7, "long", 100.0)))
+    assert all_of(OrderRequested, stage.send(wants(7, "long")))
 
 
 # Votes
 
 
 def test_a_question_to_removed_models_ends_without_an_outage() -> None:
-    stage = Stage(breakers={"max_failed_votes": 1})
-    asked = all_of(VerdictRequested, stage.send(bar(15, 100.0), clock(15), clock(30)))
+    stage = Stage(models=3, breakers={"max_failed_votes": 1})
+    asked = all_of(VerdictRequested, stage.send(bar(30, 100.0)))
     assert len(asked) == 3
     stage.change(30.1, models=2)
     answers = stage.send(*(verdict(request, "BUY") for request in asked), clock(32))
@@ -311,38 +334,37 @@ def test_a_question_to_removed_models_ends_without_an_outage() -> None:
 
 
 def test_a_book_votes_again_once_a_spare_replaces_its_failing_model() -> None:
-    stage = Stage(analysts={"models": ["m0"]}, consensus={"agree": 1})
-    asked = only(VerdictRequested, stage.send(bar(29, 100.0), clock(30)))
+    stage = Stage(models=3, analysts={"models": ["m0"]}, consensus={"agree": 1})
+    asked = only(VerdictRequested, stage.send(bar(30, 100.0)))
     assert all_of(ConsensusFailed, stage.send(no_verdict(asked)))
     stage.change(31, analysts={"models": ["m1"]})
-    asked = only(VerdictRequested, stage.send(bar(44, 100.0), clock(45)))
+    asked = only(VerdictRequested, stage.send(bar(45, 100.0)))
     assert asked.model == "m1"
     assert only(ConsensusReached, stage.send(verdict(asked, "BUY"))).action == "BUY"
 
 
 @pytest.mark.parametrize(("on_news", "requests"), [(True, 3), (False, 0)])
 def test_a_running_book_can_stop_spending_its_budget_on_news(on_news: bool, requests: int) -> None:
-    stage = Stage(analysts={"on_news": True})
+    stage = Stage(models=3, analysts={"on_news": True})
     stage.change(2, analysts={"on_news": on_news})
     assert len(all_of(VerdictRequested, stage.send(news(3, "An upgrade")))) == requests
-    assert len(all_of(VerdictRequested, stage.send(bar(29, 100.0), clock(30)))) == 3
+    assert len(all_of(VerdictRequested, stage.send(bar(30, 100.0)))) == 3
 
 
 def test_a_vote_is_dropped_when_the_models_change() -> None:
     def proposed(models: int) -> list[Event]:
-        stage = Stage()
+        stage = Stage(models=3)
         stage.send(pause(1))
         assert only(TradeRejected, stage.send(vote(2, "BUY"))).reason == "paused"
         stage.change(3, models=models)
-        stage.send(resume(3))
-        return all_of(TradeProposed, stage.send(bar(4, 100.0)))
+        return all_of(TradeProposed, stage.send(resume(3), bar(4, 100.0)))
 
     assert len(proposed(models=3)) == 1
     assert proposed(models=2) == []
 
 
 def test_a_shorter_bias_ttl_applies_to_existing_votes() -> None:
-    stage = Stage(strategy={"bias_ttl_min": 60})
+    stage = Stage(models=3, strategy={"bias_ttl_min": 60})
     stage.send(pause(1), vote(2, "BUY"))
     stage.change(10, strategy={"bias_ttl_min": 5})
     assert all_of(TradeProposed, stage.send(resume(10), bar(11, 100.0))) == []
@@ -353,10 +375,10 @@ def test_reordering_instruments_keeps_their_positions() -> None:
     stage = Stage(*names, risk=WIDE | {"order_pct": 1.0})
     for n in range(0, 64, 7):
         stage.set_position("short" if n % 2 else "long", key=names[n])
-    held = {name: stage.desk.portfolio.state.quantity(k) for k, name in enumerate(names)}
+    held = positions_in(stage.desk)
     worth = stage.equity()
     assert [type(event) for event in stage.change(2, *reversed(names))] == [BookChanged]
-    assert {i.id: stage.desk.portfolio.state.quantity(k) for k, i in enumerate(stage.book.instruments)} == held
+    assert positions_in(stage.desk) == held
     assert stage.equity() == worth
     assert not all_of(CancelRequested, stage.change(3, *names))
 
@@ -367,6 +389,6 @@ def test_repeats_the_requested_settings_even_if_an_older_release_wrote_them() ->
     del settings["risk"]["max_orders_per_day"]
     older = json.encode(settings).decode()
     request = make_input(BookChangeRequested, 0, "book", operator="ann", settings=older)
-    (answer,) = RunningBook("book").process([replace(request, book="book", seq=1)])
+    (answer,) = RunningBook("book").process(replace(request, book="book", seq=1))
     assert isinstance(answer, BookChanged)
     assert answer.settings == older

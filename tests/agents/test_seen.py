@@ -1,4 +1,4 @@
-"""A desk ignores a duplicate for exactly MAX_SEEN entries, whenever it happens to drop older ones."""
+"""A desk ignores a duplicate for at least MAX_SEEN entries, and at most twice as many."""
 
 from __future__ import annotations
 
@@ -8,19 +8,20 @@ from random import Random
 import pytest
 
 from quorum.agents.common import seen
+from quorum.agents.common.snapshot import pack, unpack
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import identity
 
 
 def test_only_the_latest_entries_are_duplicates(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(seen, "MAX_SEEN", 4)
-    entries, latest, random = seen.SeenEntries(), deque[str](maxlen=4), Random(1)
+    entries, latest, random = seen.SeenEntries(), deque[str](maxlen=8), Random(1)
     for _ in range(1000):
         event = ClockTicked(id=str(random.randrange(12)), key="book", occurred_at=1, observed_at=1)
-        is_new = identity(event) not in latest
-        assert entries.add(event) == is_new
-        if is_new:
+        if entries.add(event):
+            assert identity(event) not in list(latest)[-4:]
             latest.append(identity(event))
-        assert entries.newest() == list(latest)
+        else:
+            assert identity(event) in latest
         if random.random() < 0.02:
-            entries.restore(entries.newest())
+            entries = unpack(pack(entries), seen.SeenEntries)

@@ -2,72 +2,63 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from itertools import product
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common import records as f
-from quorum.agents.common.snapshot import NEVER
-from quorum.agents.desk import Desk
-from quorum.agents.strategy.gap import next_side
-from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
+from quorum.agents.common.position import sign
+from quorum.agents.goals.votes import vote_on
+from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import canceled, filled, no_verdict, rejected, verdict, vote
+from tests.agents.answers import filled, no_verdict, rejected, verdict, vote, wants
 from tests.agents.builders import BTC, ETH, at, bar, clock, kill, make_book, resume
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
-from tests.agents.trading import FALLING, RISING, fill_all, orders_in, scene_of, set_ema_side, targets
+from tests.agents.trading import FALLING, RISING, fill_all, orders_in, rejection_of, scene_of, targets
 
 # The rule, in full
 
 
-def expected_target(mode: str, fast: bool, cross: int, action: str, strong: bool, at: int, hold_exits: bool) -> int:
-    """Return the position by the documented rule, without the arithmetic of the code."""
-    bias = {"BUY": 1, "SELL": -1}.get(action)
+def expected_side(mode: str, rule: int | None, action: str, strong: bool, held: int, hold_exits: bool) -> int:
+    """Return the position by the documented rule, without the logic of the code."""
+    bias, kept = {"BUY": 1, "SELL": -1}.get(action), held if rule in (None, held) else 0
     if mode == "advisory":
-        if cross in (0, at):
-            return at
-        vetoed = bias == -cross
-        return 0 if vetoed else cross
+        return kept if rule is None or bias == -rule else rule
     if bias is None:
-        return 0 if action == "HOLD" and hold_exits else at
-    agreed = not fast or cross == bias
-    overridden = mode == "override" and strong
-    if agreed or overridden:
+        return 0 if action == "HOLD" and hold_exits else kept
+    if rule in (None, bias) or (mode == "override" and strong):
         return bias
-    return 0 if at == -bias else at
+    return 0 if held == -bias else kept
 
 
 @pytest.mark.parametrize("mode", ["consensus", "override", "advisory"])
-@pytest.mark.parametrize("fast", [True, False])
+@pytest.mark.parametrize("rule", [None, -1, 0, 1])
 @pytest.mark.parametrize("hold_exits", [True, False])
-def test_the_target_position_follows_the_documented_rule(mode: str, fast: bool, hold_exits: bool) -> None:
-    strategy = {"mode": mode, "rule": "ema_cross" if fast else "none", "hold_exits": hold_exits}
-    actions, sides = ("", "BUY", "SELL", "HOLD"), (-1, 0, 1)
-    for shortable, killed in product((True, False), (True, False)):
-        desk = Desk(make_book([{"id": BTC, "shortable": shortable}], strategy=strategy))
-        if killed:
-            desk.apply(kill(1))
-        for cross, action, strong, side in product(sides if fast else (0,), actions, (False, True), sides):
-            set_ema_side(desk, cross)
-            desk.view.strategy.votes = {BTC: vote(1, action, confidence=1.0 if strong else 0.5)} if action else {}
-            target = expected_target(mode, fast, cross, action, strong, side, hold_exits)
-            allowed = 0 if target == -1 and not shortable else target
-            assert desk.strategy.target(0).nearest(side) == allowed
-            assert next_side(desk.strategy, 0, side) == (side, 0 if killed else allowed, NEVER)
+def test_the_position_follows_the_documented_rule(mode: str, rule: int | None, hold_exits: bool) -> None:
+    strategy = {"mode": mode, "rule": "none" if rule is None else "external", "hold_exits": hold_exits}
+    votes = [("", False), *product(("BUY", "SELL", "HOLD"), (False, True))]
+    for shortable, killed in (True, False), (False, False), (True, True):
+        book = make_book([{"id": BTC, "shortable": shortable}], strategy=strategy | {"bias_ttl_min": 1})
+        for (action, strong), first in product(votes, range(-shortable, 2)):
+            scene = Scene(book)
+            fill_all(scene, scene.moment(bar(1, 100.0), wants(1, first), vote(1, ("HOLD", "BUY", "SELL")[first])))
+            side = expected_side(mode, rule, action, strong, sign(scene.held()), hold_exits)
+            scene.record(*[kill(3)] * killed, *[vote(3, action, confidence=1.0 if strong else 0.5)] * bool(action))
+            fill_all(scene, scene.send(clock(3) if rule is None else wants(3, rule)))
+            assert sign(scene.held()) == (0 if killed else max(side, -shortable)), (action, strong, first)
 
 
 @pytest.mark.parametrize(
     ("closes", "points"), [(RISING, 1), (FALLING, -1), ([100.0] * 4, 0), (RISING[:3], 0), ([*RISING, 90.0], -1)]
 )
 def test_the_ema_rule_takes_the_side_of_the_fast_average(closes: list[float], points: int) -> None:
-    scene, without_rule = scene_of("advisory", models=0), scene_of("consensus", "none")
-    scene.market(closes)
-    without_rule.market(closes)
-    assert scene.desk.strategy.rule_side(0) == (points or None)
-    assert without_rule.desk.strategy.rule_side(0) is None
+    wanted = all_of(PositionWanted, scene_of("advisory", models=0).market(closes))
+    assert (wanted[-1].position if wanted else 0) == points
+    assert scene_of("consensus", "none").market(closes) == []
 
 
 # Mode consensus
@@ -101,9 +92,9 @@ def test_a_hold_vote_closes_the_position_only_with_hold_exits(hold_exits: bool, 
     assert targets(scene.send(vote(5, "HOLD"))) == expected
 
 
-def test_proposes_nothing_before_the_first_bar_closes() -> None:
+def test_orders_nothing_before_the_first_price() -> None:
     scene = scene_of("consensus", "none")
-    assert targets(scene.send(vote(0.5, "BUY"))) == []
+    assert not orders_in(scene.send(vote(0.5, "BUY")))
     assert targets(scene.market([100.0])) == ["long"]
 
 
@@ -126,7 +117,7 @@ def test_advisory_follows_the_rule_and_reverses_with_it() -> None:
     assert targets(answers) == ["long"]
     fill_all(scene, answers, 103)
     answers = scene.market([90.0], 5)
-    assert targets(answers) == ["short"]
+    assert targets(answers) == ["flat", "short"]
     assert [approval.reduce_only for approval in all_of(TradeApproved, answers)] == [True, False]
 
 
@@ -134,8 +125,7 @@ def test_in_advisory_mode_a_vote_vetoes_entries_but_never_exits() -> None:
     scene = scene_of("advisory", strategy={"bias_ttl_min": 3})
     scene.send(vote(3.5, "SELL"))
     assert targets(scene.market(RISING)) == []
-    scene.send(clock(6.5))
-    answers = scene.market([104.0], 7)
+    answers = scene.send(clock(6.5))
     assert targets(answers) == ["long"], "the vote has lapsed"
     fill_all(scene, answers, 104)
     assert targets(scene.send(vote(8, "SELL"))) == []
@@ -153,13 +143,13 @@ def test_a_veto_cancels_an_entry_that_has_not_filled(action: str, count: int) ->
 # Working orders
 
 
-def test_proposes_a_side_once_but_reverses_even_while_orders_are_working() -> None:
+def test_proposes_a_side_once_and_reverses_as_soon_as_its_entry_has_ended() -> None:
     scene = scene_of("advisory", models=0)
     entry = only(OrderRequested, scene.market(RISING))
     assert targets(scene.market([104.0, 105.0], 5)) == []
     answers = scene.market([80.0], 7)
-    assert targets(answers) == ["short"]
-    assert cancels(answers) == {entry.id}
+    assert (targets(answers), cancels(answers)) == ([], {entry.id})
+    answers = scene.send(filled(entry, 80))
     assert {role: order.side for role, order in orders_in(answers).items()} == {"exit": "sell", "entry": "sell"}
     assert targets(scene.market([79.0, 78.0], 8)) == []
 
@@ -170,33 +160,26 @@ def test_a_vote_that_turns_against_a_working_entry_cancels_it_and_exits(action: 
     scene.market(RISING)
     entry = only(OrderRequested, scene.send(vote(4, "BUY")))
     answers = scene.send(vote(4.1, action))
-    assert targets(answers) == ["flat"]
     assert cancels(answers) == {entry.id}
+    answers = scene.send(filled(entry, 103))
     assert orders_in(answers)["exit"].quantity == entry.quantity, "whatever fills before the cancel is closed"
-
-
-def test_an_entry_filled_after_its_exit_ended_is_closed_on_the_next_bar() -> None:
-    scene = scene_of("consensus")
-    scene.market(RISING)
-    entry = only(OrderRequested, scene.send(vote(4, "BUY")))
-    close = orders_in(scene.send(vote(4.1, "SELL")))["exit"]
-    assert scene.send(rejected(close)) == [], "there is nothing to reduce yet"
-    scene.send(filled(entry, 103))
-    assert targets(scene.market([104.0], 5)) == ["flat"]
 
 
 # Expiry of votes
 
 
+def with_votes(scene: Scene) -> list[str]:
+    return [each.name for each in scene.desk.listed if vote_on(scene.desk, each)]
+
+
 def test_a_bias_expires_unless_a_vote_renews_it() -> None:
     scene = scene_of("consensus", strategy={"bias_ttl_min": 10})
     scene.send(vote(1, "BUY"), clock(9))
-    assert scene.desk.strategy.state.due == at(11)
-    scene.send(vote(9, "BUY"), clock(18.9))
-    assert targets(scene.market(RISING, 10)) == ["long"]
+    assert scene.desk.holdings[BTC].signal.vote_ends_at == at(11)
+    scene.send(vote(9, "BUY"))
+    assert targets(scene.market(RISING, 11)) == ["long"]
     lapsed = scene_of("consensus", strategy={"bias_ttl_min": 10})
     lapsed.send(vote(1, "BUY"), clock(11))
-    assert lapsed.desk.strategy.state.due == NEVER
     assert targets(lapsed.market(RISING, 12)) == []
 
 
@@ -206,7 +189,7 @@ def test_each_instrument_has_its_own_bias() -> None:
     scene.send(clock(0), bar(1, 100.0), bar(1, 10.0, key=ETH))
     assert [p.key for p in all_of(TradeProposed, scene.send(vote(1, "BUY", ETH), vote(3, "SELL", BTC)))] == [ETH, BTC]
     scene.send(clock(11))
-    assert scene.desk.strategy.state.due == at(13)
+    assert with_votes(scene) == [BTC]
 
 
 def test_a_bias_expires_on_time_while_a_question_on_another_instrument_is_open() -> None:
@@ -214,11 +197,11 @@ def test_a_bias_expires_on_time_while_a_question_on_another_instrument_is_open()
     scene.send(clock(0), vote(5.25, "BUY", ETH), bar(14, 100.0))
     first, second, _ = all_of(VerdictRequested, scene.send(clock(15)))
     scene.send(verdict(first, "SELL"))
-    assert scene.desk.due == at(15.25) < first.deadline_at
+    assert with_votes(scene) == [ETH]
     scene.send(clock(15.25))
-    assert not scene.desk.view.strategy.votes
+    assert not with_votes(scene)
     scene.send(replace(verdict(second, "SELL"), observed_at=at(15.3)))
-    assert list(scene.desk.view.strategy.votes) == [BTC]
+    assert with_votes(scene) == [BTC]
 
 
 @pytest.mark.parametrize(("bias_ttl_min", "expected"), [(60, ["long"]), (15, [])])
@@ -228,15 +211,16 @@ def test_a_question_without_consensus_neither_drops_nor_renews_the_bias(bias_ttl
     requests = all_of(VerdictRequested, scene.send(clock(15)))
     answers = scene.send(verdict(requests[0], "SELL"), *map(no_verdict, requests[1:]))
     assert kinds(answers) == ["ConsensusFailed"]
-    assert scene.desk.strategy.state.due == at(1 + bias_ttl_min)
+    assert scene.desk.holdings[BTC].signal.vote_ends_at == at(1 + bias_ttl_min)
     assert targets(scene.send(clock(16)) + scene.market(RISING, 17)) == expected
 
 
 # The proposal
 
 
-def levels_of(proposal: TradeProposed) -> tuple[float | None, ...]:
-    return proposal.stop_price, proposal.stop_distance, proposal.target_price, proposal.target_distance
+def levels_of(approval: TradeApproved) -> tuple[float | None, ...]:
+    levels = approval.stop_price, approval.stop_distance, approval.target_price, approval.target_distance
+    return tuple(None if each is None else float(each) for each in levels)
 
 
 @pytest.mark.parametrize(
@@ -258,25 +242,24 @@ def test_missing_or_unusable_vote_levels_fall_back_to_atr_distances(
 ) -> None:
     scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0, "target_atr": 3.0})
     scene.market(RISING)
-    proposal = only(TradeProposed, scene.send(vote(4, action, **given)))
-    atr = float(scene.desk.market.state.rows[0, f.ATR])
+    approval = only(TradeApproved, scene.send(vote(4, action, **given)))
+    atr = scene.desk.holdings[BTC].market.atr
     assert atr > 0.0
     stop_distance, target_distance = None if stop_price else 2.0 * atr, None if target_price else 3.0 * atr
-    assert levels_of(proposal) == (stop_price, stop_distance, target_price, target_distance)
+    assert levels_of(approval) == (stop_price, stop_distance, target_price, target_distance)
 
 
 def test_an_entry_past_its_stop_is_rejected_if_the_book_sets_no_other() -> None:
     scene = scene_of("consensus", "none")
     scene.market(RISING)
     answers = scene.send(vote(4, "BUY", stop_price=110.0, target_price=90.0))
-    assert levels_of(only(TradeProposed, answers)) == (110.0, None, None, None)
-    assert only(TradeRejected, answers).reason == "the price has passed the stop"
+    assert rejection_of(answers) == ("the price has passed the stop", "stop_price", "110", "103.0")
 
 
 def test_a_flat_market_still_gives_a_nonzero_stop_distance() -> None:
     scene = scene_of("consensus", "none", strategy={"stop_atr": 2.0})
     scene.market([100.0] * 4)
-    assert only(TradeProposed, scene.send(vote(4, "BUY"))).stop_distance == pytest.approx(0.0001)
+    assert only(TradeApproved, scene.send(vote(4, "BUY"))).stop_distance == Decimal("0.01")
 
 
 @pytest.mark.parametrize(
@@ -299,7 +282,7 @@ def test_conviction_is_the_votes_confidence_times_its_size_hint(
     proposal = only(TradeProposed, answers)
     assert proposal.conviction == pytest.approx(conviction)
     assert (proposal.price, proposal.mode) == (103.0, mode)
-    assert "EMA 2 above EMA 4" in proposal.reason
+    assert "ema_cross wants long" in proposal.reason
     assert bool(proposal.consensus) == (given is not None)
 
 
@@ -319,35 +302,28 @@ def test_the_kill_switch_closes_positions_and_blocks_entries_until_resumed() -> 
     stop = orders_in(answers)["stop"]
     answers = scene.send(kill(5))
     proposal = only(TradeProposed, answers)
-    assert (proposal.target, proposal.reason) == ("flat", "kill switch: drill")
+    assert (proposal.target, proposal.reason) == ("flat", "the position must be closed: kill switch")
     assert cancels(answers) == set(), "the stop rests until the position is closed"
     assert cancels(fill_all(scene, answers, 103)) == {stop.id}
-    assert targets(scene.send(vote(6, "BUY", confidence=1.0)) + scene.market([110.0, 120.0], 7)) == []
-    scene.send(resume(9))
-    assert targets(scene.market([121.0], 10)) == ["long"], "the vote holds"
+    assert not orders_in(scene.send(vote(6, "BUY", confidence=1.0)) + scene.market([110.0, 120.0], 7))
+    assert targets(scene.send(resume(9))) == ["long"], "the vote holds"
 
 
-def test_a_long_kill_switch_reason_is_cut_to_fit_the_proposal() -> None:
+def test_a_long_kill_switch_reason_is_cut_to_fit_the_alert() -> None:
     scene = killed_scene()
     fill_all(scene, scene.send(vote(4, "BUY")), 103)
-    proposal = only(TradeProposed, scene.send(kill(5, reason="because " * 250)))
-    assert len(proposal.reason) == 2000
+    alert = only(AlertRaised, scene.send(kill(5, reason="because " * 250)))
+    assert len(alert.text) == 2000
 
 
-@pytest.mark.parametrize("exit_ended", [False, True])
-def test_a_fill_that_arrives_after_the_kill_switch_is_closed(exit_ended: bool) -> None:
+def test_a_fill_that_arrives_after_the_kill_switch_is_closed() -> None:
     scene = killed_scene()
     entry = only(OrderRequested, scene.send(vote(4, "BUY")))
-    answers = scene.send(kill(4.1))
-    assert targets(answers) == ["flat"]
-    if exit_ended:  # because there was no position to reduce
-        scene.send(canceled(orders_in(answers)["exit"]))
-        answers = scene.send(filled(entry, 103))
-        assert targets(answers) == ["flat"], "at once, not with the next bar"
-    else:
-        assert targets(scene.send(filled(entry, 103))) == [], "the exit covers it"
+    assert cancels(scene.send(kill(4.1))) == {entry.id}
+    answers = scene.send(filled(entry, 103))
+    assert targets(answers) == ["flat"], "at once, not with the next bar"
     fill_all(scene, answers, 102)
-    assert scene.desk.portfolio.state.quantity(0) == 0
+    assert scene.held() == 0
     assert targets(scene.market([101.0, 100.0], 6)) == []
 
 

@@ -9,8 +9,8 @@ from typing import Any
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderRequested, OrderRole, Side
-from tests.agents.answers import filled, wants
-from tests.agents.builders import BTC, ETH, bar, clock, make_book, target_book
+from tests.agents.answers import filled, rejected, wants
+from tests.agents.builders import BTC, ETH, bar, clock, make_book, minutes_of, target_book
 from tests.agents.scene import Scene, all_of, only
 
 LOOSE_LIMITS: dict[str, Any] = {
@@ -73,6 +73,18 @@ def enter(
 def leave(scene: Scene, minutes: float = 2) -> OrderRequested:
     """State that the book is to be flat; return its exit."""
     return orders_in(scene.send(wants(minutes, "flat")))["exit"]
+
+
+def refuse_all(scene: Scene, answers: list[Event]) -> list[Event]:
+    """Reject the requested orders until the desk backs off; return its last answers."""
+    while orders := all_of(OrderRequested, answers):
+        answers = scene.moment(*map(rejected, orders))
+    return answers
+
+
+def abandon(scene: Scene, entry: OrderRequested) -> list[Event]:
+    """Reject an entry, and let the strategy want it no longer, so that it is not placed again."""
+    return scene.moment(rejected(entry), wants(minutes_of(entry.observed_at), "flat", entry.instrument))
 
 
 def working(scene: Scene, *roles: OrderRole) -> dict[OrderRole, Side]:

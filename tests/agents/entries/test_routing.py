@@ -15,7 +15,7 @@ from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import filled, proposal
+from tests.agents.answers import canceled, filled, wants
 from tests.agents.builders import bar, clock, kill, make_book, trade
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import RISING, fill_all, orders_in
@@ -38,7 +38,7 @@ def routed(second: dict[str, Any] | None = None, style: str = "market", **sectio
 def bars(scene: Scene, closes: list[float], start: int = 1) -> list[Event]:
     """Close bars on both venues. The second is cheaper by 0.5, and its bar comes after the first's."""
     minutes = ((bar(m, c, key=A), bar(m, c - 0.5, key=B), clock(m + 0.02)) for m, c in enumerate(closes, start))
-    return [answer for events in minutes for answer in scene.send(*events)]
+    return [answer for events in minutes for answer in scene.moment(*events)]
 
 
 @pytest.mark.parametrize(
@@ -57,8 +57,8 @@ def bars(scene: Scene, closes: list[float], start: int = 1) -> list[Event]:
 def test_an_entry_goes_to_the_cheapest_venue_that_can_take_it(
     target: str, price: float, minute: float, second: dict[str, Any], style: str, chosen: str, shown: str
 ) -> None:
-    answers = routed(second, style).send(
-        trade(minute, price, 1, B), trade(1, 100.0, 1, A), proposal(1, target, 100.0, A, stop_distance=5.0)
+    answers = routed(second, style, strategy={"rule": "external"}).send(
+        trade(minute, price, 1, B), trade(1, 100.0, 1, A), wants(1, target, A, stop_pct=5.0)
     )
     assert [order.instrument for order in all_of(OrderRequested, answers)] == [chosen, chosen]
     assert shown in describe(only(TradeApproved, answers))
@@ -81,6 +81,15 @@ def test_a_reversal_opens_at_another_venue_only_once_the_position_is_closed() ->
     assert (closing.role, closing.instrument) == ("exit", B)
     entry = orders_in(scene.send(filled(closing, 95.0, minutes=5.1)))["entry"]
     assert (entry.side, entry.instrument) == ("sell", A)
+
+
+def test_no_entry_is_sent_while_a_late_fill_at_another_venue_is_closed() -> None:
+    scene = routed(strategy={"rule": "external"})
+    first = only(OrderRequested, scene.moment(bar(1, 100.0, key=A), bar(1, 99.0, key=B), wants(1, "long", A)))
+    second = only(OrderRequested, scene.moment(bar(2, 100.0, key=A), bar(2, 101.0, key=B), canceled(first, 2)))
+    closing = only(OrderRequested, scene.send(filled(first, 99, minutes=2), canceled(second), clock(2.5)))
+    assert (second.instrument, closing.instrument, closing.role) == (A, B, "exit")
+    assert only(OrderRequested, scene.send(filled(closing, 101))).instrument == A
 
 
 def test_a_routed_position_keeps_its_signal_and_is_killed_once() -> None:

@@ -1,6 +1,6 @@
 """Every row of the breakers' table at, below and beyond its limit, with every action and every reset.
 
-The desk is restored from its snapshot before every event, and must answer like one that was never restarted.
+The desk is restored from its snapshot before every moment, and must answer like one that was never restarted.
 """
 
 from __future__ import annotations
@@ -8,20 +8,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from decimal import Decimal
-from importlib import import_module
 from pathlib import Path
-from pkgutil import iter_modules
 from typing import Any, NamedTuple, get_args
 
-import msgspec
 import pytest
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.desk import Desk
-from quorum.agents.risk.breakers import breakers_first
-from quorum.agents.running import continued
-from quorum.agents.series.evaluate import NO_CODE
-from quorum.agents.state.optional import STATEFUL, in_use
+from quorum.agents.settings import started
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, BreakerRow, BreakerSettings
@@ -40,9 +32,8 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.events.verdicts import VerdictFailed
-from tests.agents.answers import accepted, canceled, filled, proposal, rejected, vote
+from tests.agents.answers import accepted, canceled, filled, vote, wants
 from tests.agents.builders import (
     BTC,
     ETH,
@@ -50,22 +41,24 @@ from tests.agents.builders import (
     bar,
     clock,
     confirm,
-    make_book,
     make_input,
     minutes_of,
     quote,
     resume,
+    target_book,
     trade,
 )
+from tests.agents.invariants import step_or_vote
 from tests.agents.scene import Scene, all_of, cancels, only
+from tests.agents.trading import abandon, orders_in, refuse_all
 
 DAY = 1440
 RISK = {"order_pct": 50, "max_position_pct": 90, "max_exposure_pct": 200, "max_price_age_s": 10**6}
 
 
-def book_with(risk: dict[str, Any] | None = None, cash: int = 100_000, **breakers: Any) -> Book:
+def book_with(risk: dict[str, Any] | None = None, cash: int = 100_000, models: int = 0, **breakers: Any) -> Book:
     settings = {"cooldown_min": 10, "rate_window": 10} | breakers
-    return make_book([BTC, ETH], 0, cash=cash, risk=RISK | (risk or {}), breakers=settings)
+    return target_book([BTC, ETH], models, cash=cash, risk=RISK | (risk or {}), breakers=settings)
 
 
 class Stage(Scene):
@@ -75,22 +68,19 @@ class Stage(Scene):
         super().__init__(book_with(**settings))
         self.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
 
-    def send(self, *events: Event) -> list[Event]:
-        answers: list[Event] = []
-        for event in events:
-            restarted = Desk(self.desk.book)
-            restarted.restore(self.snapshot())
-            answers += (own := super().send(event))
-            assert restarted.apply(msgspec.structs.replace(event, book="book", seq=self._witness.seq)) == own
-            assert restarted.snapshot() == self.snapshot()
+    def moment(self, *events: Event) -> list[Event]:
+        restarted, first = started(self.desk.book), len(self.journal)
+        restarted.restore(self.snapshot())
+        answers = super().moment(*events)
+        assert [answer for entry in self.journal[first:] for answer in step_or_vote(restarted, entry)] == answers
+        assert restarted.snapshot() == self.snapshot()
         return answers
 
-    def change(self, **settings: Any) -> None:
-        self.desk = continued(self.desk, book_with(**settings), NO_CODE)
-        self._witness.switch_to(self.desk)
+    def use(self, **settings: Any) -> list[Event]:
+        return self.change(book_with(**settings))
 
     def order(self, minutes: float, target: str = "long", key: str = BTC, **terms: Any) -> OrderRequested:
-        return all_of(OrderRequested, self.send(proposal(minutes, target, 100.0, key, **terms)))[-1]
+        return all_of(OrderRequested, self.send(wants(minutes, target, key, **terms)))[-1]
 
     def trips(self) -> list[BreakerTripped]:
         return all_of(BreakerTripped, self.emitted)
@@ -108,7 +98,7 @@ def lose_trades(stage: Stage, count: int) -> None:
 
 def reject_orders(stage: Stage, pct: int) -> None:
     for n in range(pct // 10):
-        stage.send(rejected(stage.order(1.1 + n / 10)))
+        abandon(stage, stage.order(1.1 + n / 10))
 
 
 def fail(stage: Stage, kind: type[Event], count: int, **fields: Any) -> None:
@@ -145,7 +135,7 @@ CASES: dict[Breaker, Case] = {
 
 def staged(rule: Breaker, value: int = 2, **settings: Any) -> Stage:
     case = CASES[rule]
-    stage = Stage(**{BREAKERS[rule].setting: case.limit}, **settings)
+    stage = Stage(**{BREAKERS[rule].setting: case.limit}, models=int(rule == "failed_verdicts"), **settings)
     case.cause(stage, case.values[value])
     return stage
 
@@ -169,7 +159,7 @@ def test_the_action_decides_what_becomes_of_an_entry_within_the_scope(rule: Brea
     assert sum(rule in alert.text for alert in all_of(AlertRaised, stage.emitted)) == 1
     expected = {"stop": TradeRejected, "close": TradeRejected, "ask": ConfirmationRequested, "alert": TradeApproved}
     for key in (BTC, ETH):
-        answers = stage.send(proposal(5, "short", 100.0, key))
+        answers = stage.moment(bar(5, 100.0, key=ETH), wants(5, "short", key))
         [ruling] = [e for e in answers if type(e) in expected.values() and not getattr(e, "reduce_only", False)]
         assert type(ruling) is (expected[action] if key == BTC or BREAKERS[rule].scope == "book" else TradeApproved)
 
@@ -179,7 +169,7 @@ def test_the_action_decides_what_becomes_of_an_entry_within_the_scope(rule: Brea
 def test_a_breaker_resets_as_the_book_says(rule: Breaker, reset: str, minute: int) -> None:
     stage = staged(rule, resets={rule: reset})
     for now in (11, 15, DAY - 1, DAY):
-        stage.send(bar(now, 99.0), bar(now, 100.0, key=ETH), clock(now))
+        stage.moment(bar(now, 99.0), bar(now, 100.0, key=ETH), clock(now))
     stage.send(resume(DAY + 1))
     done = only(BreakerReset, stage.emitted)
     assert (done.observed_at, done.reason) == (at(minute), reset.replace("day_end", "new_day"))
@@ -189,7 +179,9 @@ def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
     text = "".join((Path(__file__).parents[3] / "docs" / page).read_text() for page in ("settings.md", "risk.md"))
     listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
     assert listed == [(rule, row.setting, row.scope, row.action, row.reset) for rule, row in BREAKERS.items()]
-    assert all(f"`{rule}`" in text for rule in (*BREAKERS, "invariant", "backlog", "rule", "custom", "custom_failed"))
+    assert all(
+        f"`{rule}`" in text for rule in (*BREAKERS, "invariant", "silent_strategy", "rule", "custom", "custom_failed")
+    )
 
 
 @pytest.mark.parametrize(("rule", "text"), [("invariant", "no breaker that can be set"), ("spread", "max_spread_bps")])
@@ -233,8 +225,8 @@ def test_the_loss_over_24_hours_ignores_the_calendar(prices: dict[int, float], t
 def test_a_hedge_and_a_withdrawal_are_no_loss() -> None:
     stage = Stage(max_rolling_loss_pct=5)
     stage.send(filled(stage.order(1), 100), filled(stage.order(1, "short", ETH), 100))
-    stage.send(bar(2, 80.0), bar(2, 80.0, key=ETH))
-    stage.change(max_rolling_loss_pct=5, cash=70_000)
+    stage.moment(bar(2, 80.0), bar(2, 80.0, key=ETH))
+    stage.use(max_rolling_loss_pct=5, cash=70_000)
     stage.send(bar(3, 80.0), bar(3, 80.0, key=ETH))
     assert stage.trips() == []
 
@@ -242,11 +234,11 @@ def test_a_hedge_and_a_withdrawal_are_no_loss() -> None:
 def test_a_closed_market_is_no_data_gap_but_a_silent_open_is() -> None:
     stage = Stage(max_data_gap_s=90, risk={"hours": {"x": {"sessions": ["00:00-00:02"], "holidays": ["2024-01-02"]}}})
     while not stage.trips():
-        stage.send(clock(minutes_of(stage.desk.dispatch_due)))
+        stage.send(clock(minutes_of(stage.desk.due)))
     assert {(trip.observed_at, trip.value) for trip in stage.trips()} == {(at(2 * DAY + 91 / 60), 91)}
 
 
-@pytest.mark.parametrize("stop", [{"stop_price": 90.0}, {"stop_distance": 8.0}])
+@pytest.mark.parametrize("stop", [{"stop": 90.0}, {"stop_pct": 8.16}])
 @pytest.mark.parametrize(("price", "values"), [(89.9, []), (89.1, [100.0])])
 def test_a_stop_is_expected_at_its_trigger(stop: dict[str, Any], price: float, values: list[float]) -> None:
     stage = Stage(max_slippage_bps=50)
@@ -258,8 +250,10 @@ def test_a_stop_is_expected_at_its_trigger(stop: dict[str, Any], price: float, v
 def test_bad_outcomes_leave_the_window() -> None:
     stage = Stage(max_rejected_orders_pct=50, max_disagreement_pct=50, rate_window=2)
     for n in (2, 3, 4):
-        stage.send(rejected(stage.order(n)))
-        stage.send(accepted(order := stage.order(n + 0.1)), canceled(order), vote(n + 0.2, "HOLD"))
+        abandon(stage, stage.order(n))
+        stage.send(
+            accepted(order := stage.order(n + 0.1)), wants(n + 0.1, "flat"), canceled(order), vote(n + 0.2, "HOLD")
+        )
         fields: dict[str, Any] = {"instrument": BTC, "question": f"{n}", "reason": "disagreement", "votes": ()}
         stage.send(make_input(ConsensusFailed, n + 0.3, BTC, **fields))
     assert stage.trips() == []
@@ -271,7 +265,7 @@ def test_bad_outcomes_leave_the_window() -> None:
 @pytest.mark.parametrize("action", get_args(BreakerAction))
 def test_a_partly_filled_entry_is_canceled_unless_the_breaker_only_alerts(action: str) -> None:
     stage = Stage(max_move_pct=10, actions={"fast_move": action})
-    entry = stage.order(1, stop_price=70.0)
+    entry = stage.order(1, stop=70.0)
     answers = stage.send(filled(entry, 100, "200"), bar(2, 89.0))
     assert cancels(answers) == (set() if action == "alert" else {entry.id})
     assert [order.role for order in all_of(OrderRequested, answers)] == (["exit"] if action == "close" else [])
@@ -279,7 +273,7 @@ def test_a_partly_filled_entry_is_canceled_unless_the_breaker_only_alerts(action
 
 def test_a_confirmed_entry_is_approved_while_the_breaker_asks() -> None:
     stage = staged("fast_move")
-    asked = only(ConfirmationRequested, stage.send(proposal(5, "long", 90.0)))
+    asked = only(ConfirmationRequested, stage.send(wants(5, "long")))
     assert asked.breaker == "fast_move"
     assert only(OrderRequested, stage.send(confirm(6, asked.id))).role == "entry"
 
@@ -292,23 +286,22 @@ def test_close_ends_flat_despite_a_manual_position_and_a_fill_that_crosses_the_c
     first = only(OrderRequested, stage.send(bar(2, 95.0), clock(2)))
     second = only(OrderRequested, stage.send(canceled(entry, 2), filled(entry, 100, "120", 2)))
     stage.send(filled(first, 95), filled(second, 100))
-    assert [stage.desk.portfolio.state.quantity(k) for k in (0, 1)] == [Decimal(0)] * 2
+    assert [stage.held(BTC), stage.held(ETH)] == [Decimal(0)] * 2
 
 
 def test_close_outlasts_its_reset_until_the_position_is_closed() -> None:
     stage = staged("daily_loss", actions={"daily_loss": "close"})
-    for _ in range(3):
-        stage.send(rejected(all_of(OrderRequested, stage.emitted)[-1]))
+    refuse_all(stage, stage.emitted[-1:])
     answers = stage.send(clock(DAY))
     assert only(BreakerTripped, answers).reason == "a position is still closing"
-    assert all_of(BreakerReset, stage.send(filled(only(OrderRequested, answers), 96), clock(DAY + 10)))
-    assert not all_of(OrderRequested, stage.send(filled(stage.order(DAY + 11), 96), bar(DAY + 12, 96.0)))
+    answers = stage.send(filled(only(OrderRequested, answers), 96), clock(DAY + 10))
+    assert all_of(BreakerReset, answers)
+    assert not all_of(OrderRequested, stage.send(filled(orders_in(answers)["entry"], 96), bar(DAY + 12, 96.0)))
 
 
 def test_an_open_alert_trips_again_once_the_book_makes_it_close() -> None:
     stage = staged("drawdown", actions={"drawdown": "alert"})
-    stage.change(max_drawdown_pct=5, actions={"drawdown": "close"})
-    assert only(OrderRequested, stage.send(bar(3, 89.0))).role == "exit"
+    assert only(OrderRequested, stage.use(max_drawdown_pct=5, actions={"drawdown": "close"})).role == "exit"
     assert only(BreakerReset, stage.emitted).action == "alert"
 
 
@@ -328,7 +321,7 @@ def test_a_lasting_breach_alerts_once_and_resets_a_cooldown_after_its_end() -> N
 def test_only_a_breach_of_the_present_limit_extends_a_breaker(limit: int | None, ends: list[int]) -> None:
     stage = Stage(max_spread_bps=50)
     stage.send(quote(2, 99.0, 100.0, 1), quote(9, 99.0, 100.0, 2))
-    stage.change(max_spread_bps=limit)
+    stage.use(max_spread_bps=limit)
     stage.send(clock(12))
     assert [trip.until for trip in stage.trips()] == [*map(at, ends)]
 
@@ -338,19 +331,7 @@ def test_a_cooldown_grants_no_second_daily_loss_but_a_new_drawdown() -> None:
     drawdown = staged("drawdown", resets={"drawdown": "cooldown"})
     for stage in (daily, drawdown):
         stage.send(clock(12), bar(13, 89.0))
-    assert (
-        daily.desk.view.open_breaker(0, "no_increase", "flat"),
-        drawdown.desk.view.open_breaker(0, "no_increase", "flat"),
-    ) == ("daily_loss", "")
-
-
-def test_a_frame_longer_than_the_look_ahead_equals_its_rows_one_by_one() -> None:
-    book = book_with(max_move_pct=10, max_spread_bps=50)
-    rows = [quote(n / 10, 100.0 if n < 600 else 85.0, 100.1 if n < 700 else 85.1, n) for n in range(900)]
-    frame, bulk, single = Frame.of_events(rows, (BTC, ETH)), Desk(book), Desk(book)
-    answers = list(bulk.apply_frame(frame, 0))
-    assert answers == [answer for n in range(len(rows)) for answer in single.apply_row(frame, n, n)]
-    assert (only(BreakerTripped, answers).seq, bulk.snapshot()) == (600, single.snapshot())
+    assert [list(each.desk.breakers.constraints) for each in (daily, drawdown)] == [["daily_loss"], []]
 
 
 @pytest.mark.parametrize("was_on", [True, False], ids=["resumed", "turned on"])
@@ -360,39 +341,12 @@ def test_a_losing_streak_outlasts_a_resume_but_counts_from_a_new_limit(*, was_on
         if minute == 4 and was_on:
             stage.send(resume(minute))
         elif minute == 4:
-            stage.change(max_losing_streak=3)
+            stage.use(max_losing_streak=3)
         stage.send(filled(stage.order(minute), 100))
         stage.send(filled(stage.order(minute + 0.1, "flat"), 99.99))
         trips.append(len(stage.trips()))
     assert trips == ([0, 0, 1] if was_on else [0, 0, 0, 0, 1])
 
 
-def test_a_breaker_that_is_off_drops_no_state_that_has_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    before = Stage().desk.snapshot()
-    off = {"risk.breakers.refusals": False, "risk.breakers.consensus": False}
-    monkeypatch.setattr("quorum.agents.desk.in_use", lambda book: in_use(book) | off)
-    assert Stage().desk.snapshot() == before
-
-
-def test_each_stateful_module_is_optional_and_names_one_state() -> None:
-    desk = Stage().desk
-    assert set(STATEFUL) <= in_use(desk.book).keys()
-    for owner, *_, part in (path.split(".") for path in STATEFUL):
-        assert [name for name, agent in desk.agents.items() if part in agent.state.parts()] == [owner]
-
-
-def test_a_breaker_on_an_event_that_most_books_never_emit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.risk.breakers.fills.HANDLERS", {TradeClosed: print})
-    with pytest.raises(TypeError, match=r"fills\.py takes TradeClosed"):
-        breakers_first({})
-
-
 def test_no_two_breakers_share_a_name() -> None:
     assert [row.name for row in rows_of(BreakerSettings, BreakerRow).values()] == list(BREAKERS)
-
-
-def test_every_module_with_handlers_is_named_by_a_row() -> None:
-    package = import_module("quorum.agents.risk.breakers")
-    names = (each.name for each in iter_modules(package.__path__, f"{package.__name__}."))
-    with_handlers = {name for name in names if hasattr(import_module(name), "HANDLERS")}
-    assert with_handlers == set(package.BREAKER_MODULES), "without `module`, a breaker never trips"

@@ -12,17 +12,29 @@ import pytest
 
 from quorum.agents.common.margin import Holding, cushion
 from quorum.agents.common.rejections import proposed_again
-from quorum.agents.memory.agent import MEMORY_CHECKS
-from quorum.agents.risk.checks import CHECKS
-from quorum.agents.state.entry import Rejects
+from quorum.agents.risk.checks import CHECKS, COUNTS
+from quorum.agents.risk.limits import limits_of
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, proposal, rejected
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, make_book, make_input, pause, quote, rules, trade
+from tests.agents.answers import canceled, filled, rejected, wants
+from tests.agents.builders import (
+    BTC,
+    ETH,
+    bar,
+    clock,
+    confirm,
+    make_book,
+    make_input,
+    pause,
+    quote,
+    rules,
+    target_book,
+    trade,
+)
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.test_running import Stage
 from tests.agents.trading import LOOSE_LIMITS, orders_in, set_position
@@ -36,7 +48,7 @@ Step = Callable[[Scene], object]
 def scene_with(risk: dict[str, Any], kind: dict[str, Any] | None = None, **sections: Any) -> Scene:
     names = sections.pop("names", (BTC, ETH, SOL))
     instruments = [{"id": name, **(kind or {})} for name in names]
-    scene = Scene(make_book(instruments, risk=LOOSE_LIMITS | risk, **{"venue": {"taker_bps": 0.0}} | sections))
+    scene = Scene(target_book(instruments, risk=LOOSE_LIMITS | risk, **{"venue": {"taker_bps": 0.0}} | sections))
     scene.send(clock(0), *(bar(1, 100.0, key=name) for name in names))
     return scene
 
@@ -53,7 +65,7 @@ def entered(target: str, quantity: str | None = "100", key: str = ETH) -> Step:
     """Return a step that enters 100 units, of which `quantity` fill."""
 
     def step(scene: Scene) -> None:
-        entry = orders_in(scene.send(proposal(1, target, 100.0, key)))["entry"]
+        entry = orders_in(scene.send(wants(1, target, key)))["entry"]
         scene.send(*([filled(entry, 100.0, quantity)] if quantity else []))
 
     return step
@@ -88,7 +100,7 @@ def around(name: str, limits: tuple[float, float, float], beyond: str, *steps: S
 PARTLY, HEDGE, QUOTED = entered("long", "40"), entered("short"), sent(quote(1, 99.9, 100.1, 1))
 NET, DISTANCE = "max_net_exposure_pct", "min_liquidation_distance_pct"
 COLLAR, REWARD = "outside the price collar:", "too little reward for the risk:"
-LEVELS = {"stop_price": 95.0, "target_price": 110.0}
+LEVELS = {"stop": 95.0, "take_profit": 110.0}
 CASES = [
     *around("max_position_pct", (10.01, 10, 9.99), "99.9"),
     *around("max_order_notional", (10_001, 10_000, 9_999), "99.99"),
@@ -101,7 +113,7 @@ CASES = [
     Case({NET: 10}, "100", (HEDGE, entered("long", key=SOL))),
     Case({NET: 10}, f"40 {NET}", (entered("short", "40"), entered("long", key=SOL))),
     Case({NET: 10}, f"too small: {NET}", (entered("short", None), entered("long", key=SOL))),
-    Case({NET: 10}, f"too small: {NET}", (HEDGE, entered("long", key=SOL), sent(proposal(1, "flat", 100.0, ETH)))),
+    Case({NET: 10}, f"too small: {NET}", (HEDGE, entered("long", key=SOL), sent(wants(1, "flat", ETH)))),
     Case({NET: 10}, f"too small: {NET}", (entered("short", key=BTC), entered("long"))),  # it reverses its own hedge
     Case(group(20.01), "100", (PARTLY,)),
     Case(group(20), "100", (PARTLY,)),
@@ -130,19 +142,19 @@ CASES = [
     ),
     Case({"max_orders_per_day": 1}, "100", (PARTLY, sent(bar(1439, 100.0))), minutes=1440),
     *around("max_open_orders", (3, 2, 1), "too many open orders:", PARTLY),
-    Case({"max_open_orders": 1}, "100", (HEDGE, sent(proposal(1, "flat", 100.0, ETH)))),
+    Case({"max_open_orders": 1}, "100", (HEDGE, sent(wants(1, "flat", ETH)))),
     *around("max_price_age_s", (61, 60, 59), "stale price:", minutes=2),
-    *around("collar_last_bps", (101, 100, 99), COLLAR, terms={"limit_price": 101.0}),
+    *around("collar_last_bps", (101, 100, 99), COLLAR, terms={"limit": 101.0}),
     *around("collar_last_bps", (301, 300, 299), COLLAR, sent(quote(1, 102.9, 103.0, 1), trade(1, 100.0, 1))),
     *around("collar_mid_bps", (10.1, 10, 9.9), COLLAR, QUOTED),
     *around("collar_mid_bps", (10.1, 10, 9.9), COLLAR, QUOTED, target="short"),
     Case({"collar_mid_bps": 50}, f"{COLLAR} collar_mid_bps"),
     Case({"collar_mid_bps": 50}, f"{COLLAR} collar_mid_bps", (QUOTED, sent(trade(7, 100.0, 1))), minutes=7),
     *around("min_reward_to_risk", (1.99, 2, 2.01), REWARD, terms=LEVELS),
-    *around("min_reward_to_risk", (3.99, 4, 4.01), REWARD, terms=LEVELS | {"limit_price": 98.0}),
-    *around("min_reward_to_risk", (2.99, 3, 3.01), REWARD, terms={"stop_distance": 0.7, "target_distance": 3 * 0.7}),
-    Case({"min_reward_to_risk": 1}, f"{REWARD} min_reward_to_risk", terms={"stop_price": 95.0}),
-    Case({"min_reward_to_risk": 1}, f"{REWARD} min_reward_to_risk", terms={"target_price": 110.0}),
+    *around("min_reward_to_risk", (3.99, 4, 4.01), REWARD, terms=LEVELS | {"limit": 98.0}),
+    *around("min_reward_to_risk", (2.99, 3, 3.01), REWARD, terms={"stop_pct": 7.0, "take_profit_pct": 3 * 7.0}),
+    Case({"min_reward_to_risk": 1}, f"{REWARD} min_reward_to_risk", terms={"stop": 95.0}),
+    Case({"min_reward_to_risk": 1}, f"{REWARD} min_reward_to_risk", terms={"take_profit": 110.0}),
     Case({"restricted": ["BTC/USDT"]}, "restricted: restricted"),
     Case({"restricted": [ETH]}, "100"),
     Case({}, "99", kind={"lot_size": "99"}),
@@ -161,12 +173,16 @@ def test_scenario(case: Case, how: str) -> None:
         step(scene)
     if how == "restarted":
         scene.restart()
-    answers = scene.send(proposal(case.minutes, case.target, 100.0, **case.terms or {}))
+    answers = scene.send(wants(case.minutes, case.target, **case.terms or {}))
     assert outcome(answers) == case.expected
     for entry in all_of(TradeApproved, answers) if how == "logged" else ():
         for clamp in entry.clamps:
-            [check] = [check for check in entry.checks if check.limit == clamp.limit]
-            assert check.value == check.limit_value, "an entry that was cut is at the limit"
+            [check] = [
+                check for check in entry.checks if (check.limit, check.limit_value) == (clamp.limit, str(clamp.value))
+            ]
+            assert check.value == ("" if check.limit == DISTANCE else check.limit_value), (
+                "an entry that was cut is at the limit"
+            )
 
 
 @pytest.mark.parametrize(
@@ -182,9 +198,9 @@ def test_scenario(case: Case, how: str) -> None:
     ids=str,
 )
 def test_an_add_counts_what_is_held(risk: dict[str, Any]) -> None:
-    scene = scene_with(risk, CROSS, exits={"max_adds": 1})
-    set_position(scene, "long")
-    add = only(TradeApproved, scene.send(proposal(1, "long", 100.0, adds=True)))
+    scene = scene_with(risk | {"order_pct": 20}, CROSS)
+    set_position(scene, 0.5)
+    add = only(TradeApproved, scene.send(wants(1, "long")))
     assert (add.quantity, add.max_notional) == (Decimal(50), Decimal(1_000_000 if "max_quantity" in risk else 15_000))
 
 
@@ -196,13 +212,13 @@ def test_an_add_counts_what_is_held(risk: dict[str, Any]) -> None:
 def test_the_quantity_of_a_symbol_counts_all_its_listings(name: str, expected: str, filled_elsewhere: str) -> None:
     scene = scene_with({"max_quantity": {name: 130}}, names=(BTC, BTC_Y))
     entered("long", filled_elsewhere, BTC_Y)(scene)
-    assert outcome(scene.send(proposal(1, "long", 100.0))) == expected
+    assert outcome(scene.send(wants(1, "long"))) == expected
 
 
 def test_an_approval_lists_the_checks_that_are_on() -> None:
     scene = scene_with({"max_position_pct": 25, "max_exposure_pct": 50, NET: 30}, breakers={"max_drawdown_pct": 20})
     HEDGE(scene)
-    checks = only(TradeApproved, scene.send(proposal(2, "long", 100.0))).checks
+    checks = only(TradeApproved, scene.send(wants(2, "long"))).checks
     assert {check.limit: (check.limit_value, check.value) for check in checks} == {
         "max_drawdown_pct": ("20", "0.0000"),
         "tick_size": ("0.01", "100.0"),
@@ -210,17 +226,16 @@ def test_an_approval_lists_the_checks_that_are_on() -> None:
         "max_position_pct": ("25", "10"),
         "max_exposure_pct": ("50", "20"),
         NET: ("30", "0"),
-        "lot_size": ("0.001", "100"),
-        "min_notional": ("1", "10000"),
     }
 
 
 def test_a_rejection_lists_every_check_that_failed() -> None:
-    scene = scene_with(group(10))
+    scene = scene_with({"max_orders_per_day": 1})
     HEDGE(scene)
-    refusal = only(TradeRejected, scene.send(pause(1), proposal(7, "long", 100.0)))
+    refusal = only(TradeRejected, scene.send(pause(1), wants(7, "long")))
     assert describe(refusal).endswith(
-        "paused; stale price (max_price_age_s is 300, measured 360); too small (groups.majors is 10, measured 10.001)"
+        "paused; stale price (max_price_age_s is 300, measured 360);"
+        " too many orders (max_orders_per_day is 1, measured 1)"
     )
 
 
@@ -230,8 +245,7 @@ def test_losses_are_measured_against_their_breakers(limit: str, price: float, va
     scene = scene_with({}, breakers={limit: 1.0})
     HEDGE(scene)
     scene.send(bar(2, price, key=ETH))
-    decision = scene.send(proposal(2, "long", 100.0))[0]
-    assert isinstance(decision, TradeApproved | TradeRejected)
+    [decision] = [each for each in scene.send(wants(2, "long")) if isinstance(each, TradeApproved | TradeRejected)]
     assert [(float(each.value), each.reason) for each in decision.checks if each.limit == limit] == [(value, reason)]
 
 
@@ -239,13 +253,12 @@ def test_the_docs_have_the_table() -> None:
     text = (Path(__file__).parents[3] / "docs" / "risk.md").read_text(encoding="utf-8")
     rejecting, reducing = re.findall(r"-\|\n(.+?)\n\n", text.partition("## Pre-trade checks")[2], re.DOTALL)[:2]
     documented = re.findall(r"^\| (.+?) \| `?([\w.]*)`? ?\| (.+) \|$", rejecting, re.MULTILINE)
-    documented += re.findall(r"^\| `(\w+)` \|", reducing, re.MULTILINE)
-    assert documented == [
-        (row.name, row.setting, proposed_again(row.name).name.lower().replace("_", " "))
-        if isinstance(row, Rejects)
-        else row.setting
-        for row in (*MEMORY_CHECKS, *CHECKS)
-    ]
+    rows = (*CHECKS, *COUNTS)
+    assert documented == [(why, limit, proposed_again(why).name.lower().replace("_", " ")) for why, limit, _ in rows]
+    names = re.findall(r"^\| `(\w+)` \|", reducing, re.MULTILINE)
+    risk = dict.fromkeys({*names} - {"leverage"}, 50) | group(50) | {"max_quantity": {BTC: 1}}
+    applied = (limit.name.partition(".")[0] for limit in limits_of(scene_with(risk, CROSS).desk))
+    assert [name for name in names if name != "leverage"] == [*dict.fromkeys(applied)]
 
 
 # After the approval
@@ -254,10 +267,10 @@ def test_the_docs_have_the_table() -> None:
 @pytest.mark.parametrize(("stopped", "is_canceled"), [("50", False), ("50.001", True)])
 def test_an_entry_in_flight_is_canceled_when_its_hedge_is_stopped_out(stopped: str, is_canceled: bool) -> None:
     scene = scene_with({NET: 15})
-    hedge = orders_in(scene.send(proposal(1, "short", 100.0, ETH, stop_price=101.0)))
+    hedge = orders_in(scene.send(wants(1, "short", ETH, stop=101.0)))
     scene.send(filled(hedge["entry"], 100.0))
     set_position(scene, "long", key=SOL)
-    entry = orders_in(scene.send(proposal(1, "long", 100.0)))["entry"]
+    entry = orders_in(scene.send(wants(1, "long")))["entry"]
     scene.send(filled(entry, 100.0, "40"))
     assert cancels(scene.send(filled(hedge["stop"], 100.0, stopped))) == ({entry.id} if is_canceled else set())
 
@@ -266,37 +279,38 @@ def test_the_account_survives_exactly_the_distance_against_all_positions() -> No
     scene = scene_with({DISTANCE: 20, "order_pct": 300}, CROSS)
     set_position(scene, "short", key=ETH)
     set_position(scene, "long")
-    accounts = scene.desk.portfolio.state
-    moved = zip(scene.desk.book.instruments, accounts.positions, (80, 120, 100), strict=True)
+    accounts = scene.desk.accounts
+    moved = zip(scene.desk.book.instruments, (each.position for each in scene.desk.listed), (80, 120, 100), strict=True)
     holdings = [Holding(each, held.quantity, held.cost, Decimal(price)) for each, held, price in moved]
     assert 0 <= cushion(holdings[0], accounts.cash, holdings) < 0.1
 
 
 def test_cash_covers_the_fees_of_all_entries_in_flight() -> None:
     scene = scene_with({"min_cash_pct": 0, "order_pct": 60}, venue={"taker_bps": 10.0})
-    entries = [orders_in(scene.send(proposal(1, "long", 100.0, key)))["entry"] for key in (ETH, BTC)]
+    entries = [orders_in(scene.send(wants(1, "long", key)))["entry"] for key in (ETH, BTC)]
     scene.send(*(filled(entry, 100.0, fee=str(entry.quantity / 10)) for entry in entries))
-    assert 0 <= scene.desk.portfolio.state.cash < 0.11
+    assert 0 <= scene.desk.accounts.cash < 0.11
 
 
 @pytest.mark.parametrize(("target", "limit"), [("long", "100.25"), ("short", "99.75")])
 def test_the_tighter_collar_limits_an_entry_but_no_exit(target: str, limit: str) -> None:
     scene = scene_with({"collar_last_bps": 50, "collar_mid_bps": 25.9})
     QUOTED(scene)
-    entry = orders_in(scene.send(proposal(1, target, 100.0)))["entry"]
+    entry = orders_in(scene.send(wants(1, target)))["entry"]
     assert (entry.order_type, entry.limit_price, entry.post_only) == ("limit", Decimal(limit), False)
-    assert orders_in(scene.send(filled(entry, 100.0), proposal(9, "flat", 100.0)))["exit"].order_type == "market"
+    assert orders_in(scene.send(filled(entry, 100.0), wants(9, "flat")))["exit"].order_type == "market"
 
 
-def test_a_schedule_is_one_open_order_and_ends_at_its_collar() -> None:
-    execution = {"style": "post_only", "offset_bps": 0, "max_chase_bps": 100}
-    scene = scene_with({"collar_last_bps": 50, "max_open_orders": 1}, execution=execution)
-    scene.send(rejected(orders_in(scene.send(proposal(1, "long", 100.0)))["entry"]))
-    assert outcome(scene.send(proposal(1, "long", 100.0, ETH))) == "too many open orders: max_open_orders"
-    second = orders_in(scene.send(bar(2, 100.5), clock(2)))["entry"]
-    assert second.limit_price == Decimal("100.5")
-    answers = scene.send(rejected(second), bar(3, 100.51), clock(3))
-    assert only(ScheduleEnded, answers).reason == "outside the price collar"
+def test_each_order_of_a_style_passes_the_checks() -> None:
+    scene = scene_with({"max_open_orders": 1}, execution={"style": "post_only"})
+    scene.send(rejected(orders_in(scene.send(wants(1, "long")))["entry"]))
+    assert outcome(scene.send(wants(1, "long", ETH))) == "100"
+    assert outcome(scene.send(bar(2, 100.0))) == "too many open orders: max_open_orders"
+
+
+def test_the_limit_of_a_style_is_within_the_collar() -> None:
+    scene = scene_with({"collar_last_bps": 50}, execution={"style": "limit", "offset_bps": 51, "max_chase_bps": 100})
+    assert outcome(scene.send(wants(1, "long"))) == f"{COLLAR} collar_last_bps"
 
 
 # Other ways in
@@ -310,7 +324,7 @@ def test_a_schedule_is_one_open_order_and_ends_at_its_collar() -> None:
 def test_every_kind_of_entry_passes_the_table(way: str, risk: dict[str, Any], expected: str) -> None:
     execution = {"route": way == "routed", "style": "limit" if way == "limit" else "market"}
     scene = scene_with(risk | {"manual_trades": way != "routed"}, names=(BTC, BTC_Y, ETH), execution=execution)
-    event: Event = proposal(1, "long", 100.0)
+    event: Event = wants(1, "long")
     if way in ("manual", "confirmed"):
         terms = {"instrument": BTC, "target": "long", "stop_price": 90.0, "needs_confirmation": way == "confirmed"}
         event = make_input(TradeRequested, 1, "book", operator="ann", **terms)
@@ -323,13 +337,13 @@ def test_every_kind_of_entry_passes_the_table(way: str, risk: dict[str, Any], ex
 @pytest.mark.parametrize(("price", "expected"), [(100.0, "100"), (100.1, f"{REWARD} min_reward_to_risk")])
 def test_a_confirmed_entry_fails_for_a_worse_price_but_not_for_rounding(price: float, expected: str) -> None:
     scene = scene_with({"min_reward_to_risk": 2, "confirm_above_notional": 1})
-    asked = only(ConfirmationRequested, scene.send(proposal(1, "long", 100.0, stop_price=98.999, target_price=102.002)))
+    asked = only(ConfirmationRequested, scene.send(wants(1, "long", stop=98.999, take_profit=102.002)))
     assert outcome(scene.send(bar(2, price), confirm(2, asked.id))) == expected
 
 
 def test_the_router_avoids_a_restricted_listing() -> None:
     scene = scene_with({"restricted": [BTC]}, names=(BTC, BTC_Y), execution={"route": True})
-    entry = only(TradeApproved, scene.send(proposal(1, "long", 100.0)))
+    entry = only(TradeApproved, scene.send(wants(1, "long")))
     assert (entry.instrument, entry.routes[0].excluded) == (BTC_Y, "restricted")
 
 
@@ -338,10 +352,10 @@ def test_the_router_avoids_a_restricted_listing() -> None:
 
 def test_restricting_an_open_position_cancels_its_entry_and_keeps_its_stop_and_exit() -> None:
     stage = Stage()
-    entry = orders_in(stage.send(proposal(1, "long", 100.0, stop_price=90.0)))["entry"]
+    entry = orders_in(stage.send(wants(1, "long", stop=90.0)))["entry"]
     stage.send(filled(entry, 100.0, "40"))
     assert cancels(stage.change(2, risk={"restricted": [BTC]})) == {entry.id}
-    answers = stage.send(proposal(2, "short", 100.0))
+    answers = stage.send(wants(2, "short"), canceled(entry))
     assert (list(orders_in(answers)), outcome(answers)) == (["exit"], "restricted: restricted")
 
 
@@ -355,12 +369,12 @@ def test_a_lower_bound_falls_only_as_far_as_the_book_allows(
     scene = scene_with({"min_cash_pct": 20, "may_fall_to": {} if permission is None else {"min_cash_pct": permission}})
     assert bool(only(AlertRaised, scene.send(rules(1, min_cash_pct=asked))).refuses) == (asked != in_force)
     scene.restart()
-    assert scene.desk.view.risk.limits.min_cash_pct == in_force
+    assert scene.desk.limits.min_cash_pct == in_force
 
 
 def test_a_command_turns_a_check_on_unless_it_needs_quotes() -> None:
     scene = scene_with({})
-    answers = scene.send(rules(1, min_cash_pct=95), rules(1, collar_mid_bps=5), proposal(1, "long", 100.0))
+    answers = scene.send(rules(1, min_cash_pct=95), rules(1, collar_mid_bps=5), wants(1, "long"))
     assert outcome(answers) == "50 min_cash_pct"
 
 

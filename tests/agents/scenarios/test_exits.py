@@ -5,30 +5,26 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from decimal import Decimal
-from typing import Any, get_type_hints
+from typing import Any
 from unittest import mock
 
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
-from quorum.agents.common.frame import Frame
-from quorum.agents.desk import Desk
-from quorum.agents.state.strategy import ManagedPosition
-from quorum.agents.goals.moves import ANY_PRICE, Close, Move, Reduce, Tighten
+from quorum.agents.goals.exits import _function
+from quorum.agents.goals.moves import ANY_PRICE, NO_PRICE, Close, Move, OpenPosition, Reduce, Tighten
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import settings_of
-from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.book.exits import EXITS, ExitSettings
 from quorum.schemas.errors import BookError, StoppedError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeConfirmed, TradeDeclined
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.runtime import REPLAY
 from tests.agents.answers import accepted, canceled, filled, rejected, vote
 from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input, trade
 from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.trading import fill_all, orders_in
+from tests.agents.trading import fill_all, orders_in, refuse_all
 from tests.strategies.rules import rule_file
 
 TRAIL, ADD = {"trail_atr": 5}, {"add_every_atr": 1}
@@ -41,7 +37,7 @@ class Position(Scene):
     def __init__(self, exits: dict[str, Any], action: str = "BUY", fills: str | None = None, **risk: Any) -> None:
         strategy = {"stop_atr": 5, "rule": RULE if not exits else "none"}
         risk |= {"order_quantity": "200" if not exits else "100"}
-        super().__init__(make_book(strategy=strategy, exits=exits, risk=risk), REPLAY)
+        super().__init__(make_book(strategy=strategy, exits=exits, risk=risk))
         self.minute = 4
         self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, volume=50.0) for minute in range(1, 5)))
         orders = orders_in(self.send(vote(4, action)))
@@ -50,7 +46,7 @@ class Position(Scene):
 
     def at(self, price: float, **fields: Any) -> list[Event]:
         self.minute += 1
-        return self.send(bar(self.minute, float(price), **fields), clock(self.minute))
+        return self.send(bar(self.minute, float(price), **fields))
 
     def trade_at(self, price: float, **fields: Any) -> list[str]:
         """Close a bar, and let the venue carry out what is requested."""
@@ -62,13 +58,13 @@ class Position(Scene):
     def command(self, kind: type[Event], **fields: Any) -> list[Event]:
         return self.send(make_input(kind, self.minute, "book", operator="ann", **fields))
 
-    def change(self, exits: ExitSettings, **others: Any) -> list[Event]:
-        saved, before = self.snapshot(), self.desk.book
-        self.desk = Desk(replace(before, exits=exits, **others), REPLAY)
-        self.desk.restore(saved)
-        self._witness.switch_to(self.desk)
-        self.desk.adapt(before)
-        return self.send(make_input(BookChanged, self.minute, "book", settings=settings_of(self.desk.book)))
+    def use(self, exits: ExitSettings, **others: Any) -> list[Event]:
+        return self.change(replace(self.desk.book, exits=exits, **others))
+
+    def is_quiet(self, event: Event) -> bool:
+        """Send market data, and return whether it needed no clock tick."""
+        self.send(event)
+        return self.journal[-1].id == event.id
 
 
 def sent(answers: Iterable[Event]) -> list[str]:
@@ -103,7 +99,7 @@ def sent(answers: Iterable[Event]) -> list[str]:
         (ADD, "BUY", [101.99], []),
         (ADD, "BUY", [102, 103.99], ["stop 90", "entry 50"]),
         (ADD | {"max_adds": 2}, "SELL", [98, 96, 94], ["stop 110", "entry 50"] * 2),
-        (ADD | TRAIL, "BUY", [102, 103], ["stop 92", "entry 50", "trailing stop 92", *["trailing stop 93"] * 2]),
+        (ADD | TRAIL, "BUY", [102, 103], ["trailing stop 92", "stop 92", "entry 50", *["trailing stop 93"] * 2]),
     ],
 )
 def test_prices_in_orders_out(
@@ -118,9 +114,9 @@ def test_prices_in_orders_out(
     assert not all_of(AlertRaised, position.emitted)
 
 
-def test_a_scan_stops_at_the_first_close_that_reaches_a_level_and_at_no_high() -> None:
-    bars = [bar(5 + i, close, 120.0, 99.0) for i, close in enumerate((100.0, 100.49, 100.5, 101.0))]
-    assert Position(TRAIL | PARTS).desk.scan(Frame.of_events(bars, (BTC,)), 0, 4) == 2
+def test_the_desk_decides_at_the_first_close_that_reaches_a_level_and_at_no_high() -> None:
+    bars = [bar(5 + i, close, 120.0, 99.0) for i, close in enumerate((100.0, 100.49, 100.5))]
+    assert [*map(Position(TRAIL | PARTS).is_quiet, bars)] == [True, True, False]
 
 
 # Replacing a stop
@@ -136,9 +132,9 @@ def test_the_old_stop_is_canceled_once_the_new_one_is_accepted_and_moves_wait_fo
 
 def test_a_rejected_stop_leaves_the_old_one_and_is_tried_again_later() -> None:
     position = Position(TRAIL)
-    [alert] = position.send(rejected(only(OrderRequested, position.at(102))))
-    assert isinstance(alert, AlertRaised)
-    assert sent(position.send(clock(5.99))) == []
+    refuse_all(position, position.at(102))
+    assert "the stop was not moved to 92" in only(AlertRaised, position.emitted).text
+    assert (sent(position.send(clock(5.03))), cancels(position.emitted)) == ([], set())
     assert only(OrderRequested, position.at(100)).replaces == position.stop.id
 
 
@@ -146,7 +142,7 @@ def test_the_stop_is_restored_if_both_end() -> None:
     position = Position(TRAIL)
     new = only(OrderRequested, position.at(102))
     assert position.send(canceled(position.stop, 5)) == []
-    assert only(OrderRequested, position.send(rejected(new))).trigger_distance == 10
+    assert only(OrderRequested, position.send(rejected(new))).trigger_price == 92
 
 
 def test_a_moved_stop_that_the_venue_cancels_returns_at_its_new_price() -> None:
@@ -164,7 +160,7 @@ def test_the_new_stop_is_canceled_if_the_old_one_wins_the_race() -> None:
 def test_an_exit_closes_what_a_stop_left_when_its_cancel_interrupted_it() -> None:
     position = Position(TRAIL)
     position.trade_at(102)
-    assert sent(position.send(filled(position.stop, 90, "30", 5), canceled(position.stop, 5))) == ["exit 70"]
+    assert sent(position.send(filled(position.stop, 90, "30", 5), canceled(position.stop, 5))) == ["early exit 70"]
 
 
 def test_a_trailing_stop_locks_its_side_until_the_next_vote() -> None:
@@ -198,8 +194,9 @@ def test_only_the_rest_of_a_part_is_requested_again() -> None:
 
 def test_the_kill_switch_does_not_rely_on_a_partial_exit() -> None:
     position = Position(PARTS)
-    position.at(102)
-    assert sent(position.command(KillSwitchPulled)) == ["exit 100"]
+    part = only(OrderRequested, position.at(102))
+    assert sent(position.command(KillSwitchPulled)) == ["exit 75"]
+    assert sent(position.send(rejected(part))) == ["exit 25"]
 
 
 @pytest.mark.parametrize(("limit", "orders"), [(10, []), (11, ["stop 90", "entry 1"]), (17, ["stop 90", "entry 50"])])
@@ -227,10 +224,15 @@ def test_confirmation_counts_the_whole_position_and_lapses_with_it(orders: list[
     assert sent(position.command(TradeConfirmed, confirmation=asked.id)) == orders
 
 
-@pytest.mark.parametrize("halt", [make_input(BookPaused, 4, "book", operator="ann"), backlog(4, 60)])
-def test_a_halted_book_manages_its_position_but_adds_nothing(halt: Event) -> None:
+def test_after_a_backlog_the_exits_act_once_on_the_newest_price() -> None:
+    position = Position(TRAIL | PARTS)
+    position.send(backlog(4, 7))
+    assert [*map(position.trade_at, (101, 110, 102))] == [[], [], ["partial take profit 25", "trailing stop 92"]]
+
+
+def test_a_halted_book_manages_its_position_but_adds_nothing() -> None:
     position = Position(TRAIL | PARTS | {"add_every_atr": 0.5, "max_hold_min": 3})
-    position.send(halt)
+    position.command(BookPaused)
     orders = [order for price in (101, 102, 102) for order in position.trade_at(price)]
     assert orders == ["trailing stop 91", "partial take profit 25", "trailing stop 92", "time exit 75"]
     assert only(TradeRejected, position.emitted).adds
@@ -257,14 +259,14 @@ def test_the_book_follows_its_rule(percents: list[float], low: float, orders: li
 
 def test_a_book_may_leave_out_small_resizes() -> None:
     position = Position({})
-    position.change(ExitSettings(min_resize_pct=10))
+    position.use(ExitSettings(min_resize_pct=10))
     assert [position.trade_at(100, low=99.0, volume=each) for each in (59.9, 40.1, 40.0)] == [[], [], ["scale out 20"]]
 
 
 def test_a_rule_that_wants_almost_nothing_keeps_the_smallest_position() -> None:
     position = Position({})
     position.trade_at(100, low=99.0, volume=1e-6)
-    assert 0 < position.desk.portfolio.state.quantity(0) < 1
+    assert 0 < position.held() < 1
 
 
 def test_a_declined_add_leaves_the_rules_position_open() -> None:
@@ -279,20 +281,20 @@ def test_a_declined_add_leaves_the_rules_position_open() -> None:
 def test_a_wider_trail_does_not_loosen_the_stop() -> None:
     position = Position(TRAIL)
     position.trade_at(104)
-    assert sent(position.change(ExitSettings(trail_atr=8)) + position.at(110)) == []
+    assert sent(position.use(ExitSettings(trail_atr=8)) + position.at(110)) == []
     assert sent(position.at(111)) == ["trailing stop 95"]
 
 
 def test_a_replacement_is_finished_after_exits_are_turned_off() -> None:
     position = Position(TRAIL)
     new = only(OrderRequested, position.at(104))
-    position.change(ExitSettings())
+    position.use(ExitSettings())
     assert cancels(position.send(accepted(new))) == {position.stop.id}
 
 
 def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
     position = Position({"trail_atr": None})
-    assert "the next position" in only(AlertRaised, position.change(ExitSettings(trail_atr=1))).text
+    assert "the next position" in only(AlertRaised, position.use(ExitSettings(trail_atr=1))).text
     assert sent(position.at(110)) == []
 
 
@@ -316,7 +318,13 @@ OWN = {"max_hold_min": 1}
 
 
 def own_exit(*moves: Move) -> AbstractContextManager[object]:
-    return mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", max_hold_min=lambda *_: moves)
+    """Replace an exit by one that yields these moves from the first price after the entry."""
+
+    def own(current: OpenPosition, _: object) -> Iterable[Move]:
+        return moves if current.now > current.position.opened_at else [Close(NO_PRICE, "", current.now + 1)]
+
+    replaced = EXITS["max_hold_min"].function
+    return mock.patch("quorum.agents.goals.exits._function", lambda path: own if path == replaced else _function(path))
 
 
 def keeping(quantity: int | Decimal) -> Reduce:
@@ -357,19 +365,18 @@ def test_the_largest_reduction_wins(keep: int, order: str) -> None:
         assert Position(OWN | PARTS).trade_at(102) == [order]
 
 
-def test_a_reduction_that_is_done_lets_the_scan_skip_prices() -> None:
+def test_a_reduction_that_is_done_leaves_prices_quiet() -> None:
     with own_exit(keeping(75)):
         position = Position(OWN)
         assert position.trade_at(101) == ["scale out 25"]
-        frame = Frame.of_events([trade(position.minute + n / 60, 101.0, n) for n in range(1, 4)], (BTC,))
-        assert position.desk.scan(frame, 0, 3) == 3
+        assert all(position.is_quiet(trade(position.minute + n / 60, 101.0, n)) for n in range(1, 4))
 
 
 def test_a_reduction_waits_while_its_part_is_too_small_to_trade() -> None:
     with own_exit(keeping(80)):
         position = Position(OWN)
         book = position.desk.book
-        position.change(book.exits, instruments=(replace(book.instruments[0], min_notional=Decimal(2_100)),))
+        position.use(book.exits, instruments=(replace(book.instruments[0], min_notional=Decimal(2_100)),))
         assert [position.trade_at(price) for price in (104, 105)] == [[], ["scale out 20"]]
 
 
@@ -378,12 +385,21 @@ def test_a_reduction_of_everything_is_a_close(keep: int) -> None:
     def outcome(move: Move) -> object:
         with own_exit(move):
             position = Position(OWN)
-            return only(OrderRequested, position.at(102.0)), position.desk.snapshot()
+            return (
+                only(OrderRequested, position.at(102.0)),
+                position.desk.listed[0].goal,
+                position.desk.listed[0].signal,
+            )
 
     assert outcome(keeping(keep)) == outcome(Close(ANY_PRICE, "why", kind="scale_out"))
 
 
 def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
-    hints = get_type_hints(ManagedPosition, include_extras=True)
-    unmarked = [name for name, hint in hints.items() if "Decimal" in str(hint) and not hasattr(hint, "__metadata__")]
-    assert not unmarked, "make it PerShare or Shares"
+    position = Position(TRAIL)
+    opened = position.desk.listed[0].trade
+    assert opened
+    assert opened.managed
+    before = {name: value for name, value in asdict(opened.managed).items() if isinstance(value, Decimal)}
+    position.send(make_input(ActionTaken, 4.5, BTC, action="split", per_share=2.0))
+    for name, value in before.items():
+        assert getattr(opened.managed, name) == (value * 2 if name in ("opening", "largest") else value / 2) != 0, name

@@ -10,13 +10,14 @@ import pytest
 from quorum.agents.common.calendar import Calendar
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
-from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.zones import zone_of
-from tests.agents.answers import expired, filled, proposal
+from tests.agents.answers import expired, filled, wants
 from tests.agents.builders import BTC, at, bar, clock, confirm, minutes_of
 from tests.agents.scenarios.test_checks import BTC_Y, outcome, scene_with
 from tests.agents.scene import only
-from tests.agents.trading import orders_in, scene_of, set_position, targets
+from tests.agents.trading import orders_in, scene_of, set_position
 
 DATES = {"holidays": ["2024-07-04"], "early_closes": {"2024-07-03": "13:00"}}
 STOCKS = {"zone": "America/New_York", "sessions": ["09:30-16:00"], **DATES}
@@ -60,7 +61,7 @@ def ns(utc: str) -> int:
 )
 def test_entries_are_approved_only_within_a_session(hours: dict[str, Any], now: str, closes: str | None) -> None:
     scene = scene_with({"hours": {"x": hours}, "max_price_age_s": 10**8})
-    answers = scene.send(proposal(minutes_of(ns(now)), "long", 100.0))
+    answers = scene.send(wants(minutes_of(ns(now)), "long"))
     if closes:
         assert orders_in(answers)["entry"].expires_at == ns(closes) - 1
     else:
@@ -79,45 +80,45 @@ def test_sessions_follow_the_time_zone_database(zone: str) -> None:
             assert calendar.closes_at(opens) == closes
 
 
-def test_a_refused_entry_is_proposed_once_and_again_with_the_first_price_after_the_open() -> None:
+def test_a_refused_entry_is_proposed_once_and_again_at_the_open() -> None:
     scene = scene_of("advisory", models=0, risk=BRIEF)
     assert only(TradeRejected, scene.market([100.0 + i for i in range(9)])).value == "opens in 6 min"
     scene.restart()
     assert scene.desk.due == at(10)
-    assert not targets(scene.send(clock(10)))
-    assert only(TradeApproved, scene.send(bar(11, 110.0))).price == 110
+    assert only(TradeApproved, scene.send(bar(10, 110.0))).price == 110
 
 
 def test_a_resting_entry_expires_at_the_close_and_its_stop_does_not() -> None:
-    orders = orders_in(scene_with(BRIEF).send(proposal(1, "long", 100.0, limit_price=99.0, stop_price=90.0)))
+    orders = orders_in(scene_with(BRIEF).send(wants(1, "long", limit=99.0, stop=90.0)))
     assert (orders["entry"].expires_at, orders["stop"].expires_at) == (at(3) - 1, 0)
 
 
 @pytest.mark.parametrize("style", ["limit", "post_only"])
 def test_a_schedule_ends_at_the_close(style: str) -> None:
     scene = scene_with(BRIEF, execution={"style": style, "then": "cross"})
-    child = orders_in(scene.send(proposal(1, "long", 100.0)))["entry"]
+    child = orders_in(scene.send(wants(1, "long")))["entry"]
     assert child.expires_at == at(3) - 1
     scene.send(filled(child, 100.0, "5"), clock(2))
     scene.restart()
     answers = scene.send(expired(child, 3))
-    assert (only(ScheduleEnded, answers).reason, orders_in(answers)) == ("the venue is closed", {})
+    assert (outcome(answers), orders_in(answers)) == (CLOSED, {})
 
 
 def test_a_confirmation_after_the_close_opens_nothing() -> None:
     scene = scene_with(BRIEF | {"confirm_above_notional": 1})
-    asked = only(ConfirmationRequested, scene.send(proposal(1, "long", 100.0)))
+    asked = only(ConfirmationRequested, scene.send(wants(1, "long")))
     assert outcome(scene.send(confirm(3, asked.id))) == CLOSED
 
 
 def test_a_reversal_after_the_close_only_exits() -> None:
     scene = scene_with(BRIEF)
     set_position(scene, "long")
-    answers = scene.send(proposal(4, "short", 100.0))
+    answers = scene.send(wants(4, "short"))
     assert (list(orders_in(answers)), outcome(answers)) == (["exit"], CLOSED)
 
 
-@pytest.mark.parametrize(("minutes", "expected"), [(4, "100"), (7, "stale price: max_price_age_s")])
-def test_a_routed_entry_does_not_wait_for_one_venue_while_another_is_open(minutes: float, expected: str) -> None:
+@pytest.mark.parametrize("minutes", [4, 7], ids=["at once", "with its next price"])
+def test_a_routed_entry_does_not_wait_for_one_venue_while_another_is_open(minutes: float) -> None:
     scene = scene_with(BRIEF, names=(BTC, BTC_Y), execution={"route": True})
-    assert outcome(scene.send(proposal(minutes, "long", 100.0))) == expected
+    entry = only(OrderRequested, scene.send(wants(minutes, "long"), bar(8, 100.0, key=BTC_Y)))
+    assert (entry.instrument, minutes_of(entry.observed_at)) == (BTC_Y, 4 if minutes == 4 else 8)

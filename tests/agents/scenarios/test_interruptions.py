@@ -13,20 +13,20 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, canceled, filled, proposal, rejected
-from tests.agents.builders import bar, make_input, quote, rules
+from tests.agents.answers import accepted, canceled, filled, wants
+from tests.agents.builders import bar, clock, make_input, minutes_of, quote, rules
 from tests.agents.scenarios.test_exits import ADD, PARTS, TRAIL, Position, sent
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_running import WIDE, Stage
-from tests.agents.trading import orders_in, risk_scene, set_position
+from tests.agents.trading import orders_in, refuse_all, risk_scene, set_position
 
 PERPETUAL = "BTC/USDT:USDT@x"
 
 
 def refuse(scene: Scene, answers: list[Event]) -> list[Event]:
-    """Reject an order until the desk gives up, and return the desk's last answers."""
-    while all_of(OrderRequested, answers):
-        answers = scene.send(rejected(only(OrderRequested, answers)))
+    """Reject an order three times, restart, and return the desk's answers to the last rejection."""
+    refuse_all(scene, answers)
+    answers = refuse_all(scene, scene.send(clock(minutes_of(scene.desk.due))))
     scene.restart()
     return answers
 
@@ -44,22 +44,25 @@ def refuse(scene: Scene, answers: list[Event]) -> list[Event]:
 )
 def test_only_free_margin_is_paid_out(target: str, limits: dict[str, Any], needed: int, *, fills: bool) -> None:
     contract = {"id": PERPETUAL, "leverage": 5, "maintenance_margin_pct": 1}
-    stage = Stage(contract, cash=100_000, risk=WIDE | {"order_pct": 300, "max_position_pct": 400} | limits)
-    answers = stage.send(proposal(1, target, 100.0, PERPETUAL))
+    stage = Stage(
+        contract, cash=100_000, venue={"taker_bps": 0}, risk=WIDE | {"order_pct": 300, "max_position_pct": 400} | limits
+    )
+    answers = stage.send(wants(1, target, PERPETUAL))
     stage.fill(answers if fills else [])
     assert all_of(BookChangeRefused, stage.change(2, contract, cash=needed - 1))
     assert all_of(BookChanged, stage.change(3, contract, cash=needed))
 
 
-def test_a_lost_stop_halts_the_book_and_is_requested_again_at_each_resume() -> None:
+def test_a_lost_stop_halts_the_book_and_is_requested_until_the_venue_takes_it() -> None:
     position = Position(ADD)
     answers: list[Event] = [position.stop]
     for price in (103, 106):
         assert only(BreakerTripped, refuse(position, answers)).rule == "invariant"
-        assert position.trade_at(price) == []
-        answers = position.command(BookResumed)
+        answers = position.at(price)
+        assert sent(answers) == ["rule stop 90"]
+        position.command(BookResumed)
         stop = only(OrderRequested, answers)
-        assert (stop.role, stop.protects, stop.trigger_distance) == ("stop", position.entry.id, Decimal(10))
+        assert stop.protects == position.entry.id
     position.send(accepted(stop))
     assert position.trade_at(109) == ["stop 90", "entry 50"]
 
@@ -73,31 +76,31 @@ def test_a_lost_stop_is_forgotten_with_its_position() -> None:
 
 def test_a_confirmation_obeys_a_lowered_order_pct() -> None:
     scene = risk_scene(confirm_above_notional=1000)
-    asked = only(ConfirmationRequested, scene.send(proposal(1, "long", 100.0), rules(1, order_pct=2)))
+    asked = only(ConfirmationRequested, scene.send(wants(1, "long"), rules(1, order_pct=2)))
     scene.restart()
     answers = scene.send(make_input(TradeConfirmed, 1, "book", operator="ann", confirmation=asked.id))
     assert (asked.quantity, only(TradeApproved, answers).quantity) == (Decimal(100), Decimal(20))
 
 
 def test_a_collar_that_is_turned_on_reads_quotes() -> None:
-    answers = risk_scene().send(rules(1, collar_last_bps=10), quote(2, 99.0, 101.0, 1), proposal(2, "long", 100.0))
+    answers = risk_scene().send(rules(1, collar_last_bps=10), quote(2, 99.0, 101.0, 1), wants(2, "long"))
     assert only(TradeRejected, answers).limit == "collar_last_bps"
 
 
 def test_exits_wait_for_an_atr_that_was_reset_under_their_entry() -> None:
     stage = Stage(exits=TRAIL | PARTS | ADD, strategy={"stop_atr": 5}, features={"bar_s": 300})
-    orders = orders_in(stage.send(proposal(1, "long", 100.0, stop_price=80.0)))
-    stage.change(1, features={"bar_s": 60})
+    stage.send(*(bar(m, 100.0, 102.0, 98.0, interval_s=300) for m in (5, 10, 15)))
+    orders = orders_in(stage.send(wants(15, "long")))
+    stage.change(15, features={"bar_s": 60})
     assert "not measured" in only(AlertRaised, stage.send(accepted(orders["stop"]), filled(orders["entry"], 100))).text
-    assert [sent(stage.send(bar(m, 101.0, 102.0, 100.0))) for m in (2, 3, 4)] == [[], [], ["trailing stop 91"]]
+    assert [sent(stage.send(bar(m, 101.0, 102.0, 100.0))) for m in (16, 17, 18)] == [[], [], ["trailing stop 91"]]
 
 
-@pytest.mark.parametrize(("prices", "quantities"), [([102, 102], [15]), ([101], []), ([104, 104], [65])])
+@pytest.mark.parametrize(("prices", "quantities"), [([102, 102], [15]), ([101], [15]), ([104, 104], [65])])
 def test_the_rest_of_a_failed_take_profit_is_taken_after_a_pause(prices: list[int], quantities: list[int]) -> None:
     position = Position(PARTS)
     part = only(OrderRequested, position.at(102))
     refuse(position, position.send(filled(part, 102, "10"), canceled(part)))
-    assert position.trade_at(102) == []
     found = [order for price in prices for order in position.trade_at(price)]
     assert found == [f"partial take profit {quantity}" for quantity in quantities]
 
@@ -105,4 +108,4 @@ def test_the_rest_of_a_failed_take_profit_is_taken_after_a_pause(prices: list[in
 def test_a_failed_scale_out_is_made_after_a_pause() -> None:
     position = Position({})
     refuse(position, position.at(99, volume=20.0))
-    assert [position.trade_at(99, volume=20.0) for _ in range(3)] == [[], ["scale out 60"], []]
+    assert [position.trade_at(99, volume=20.0) for _ in range(3)] == [["scale out 60"], [], []]

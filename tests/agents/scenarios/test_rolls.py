@@ -8,8 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.running import continued
-from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import LIQUIDATION, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -17,7 +15,7 @@ from tests.agents.answers import accepted, canceled, filled, vote
 from tests.agents.builders import bar, clock, make_book, minutes_of, pause, resume
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_derivatives import FAR, NEAR, future
-from tests.agents.test_manual import refusal, request, unlock
+from tests.agents.test_manual import request, unlock
 from tests.agents.trading import LOOSE_LIMITS, orders_in
 
 
@@ -26,7 +24,7 @@ class Rolling(Scene):
         strategy, risk = {"stop_atr": 5, "bias_ttl_min": 1000}, LOOSE_LIMITS | {"max_price_age_s": 10**5}
         risk |= {"manual_trades": True}
         contracts = [future(NEAR, 30, roll_to=FAR), future(FAR, 900)]
-        super().__init__(make_book(contracts, strategy=strategy, risk=risk, **sections))
+        super().__init__(make_book(contracts, strategy=strategy, risk=risk, analysts={"every_min": 1440}, **sections))
         self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, key) for minute in range(1, 6) for key in (NEAR, FAR)))
         orders = orders_in(self.send(clock(5), vote(5, "BUY", NEAR)))
         self.stop, self.due = orders["stop"], minutes_of(self.desk.book.instruments[0].closes_at)
@@ -62,7 +60,6 @@ def test_a_position_is_not_rolled_if_the_vote_turns_while_it_closes() -> None:
     order = book.begin()
     answers = book.send(vote(book.due, "SELL", NEAR), filled(order, 100))
     assert not rolled(answers)
-    assert "no longer wants" in only(AlertRaised, answers).text
 
 
 def test_a_position_whose_stop_has_traded_in_part_is_not_rolled() -> None:
@@ -70,13 +67,13 @@ def test_a_position_whose_stop_has_traded_in_part_is_not_rolled() -> None:
     order = book.begin()
     answers = book.send(filled(book.stop, 90, "1.8", book.due), filled(order, 90, "0.2"))
     assert not rolled(answers)
-    assert "stop or target" in only(AlertRaised, answers).text
 
 
 def test_a_liquidated_position_is_not_proposed_again() -> None:
     book = Rolling()
-    answers = book.desk.apply(replace(filled(book.begin(), 90), order=LIQUIDATION))
-    assert any("something else" in alert.text for alert in all_of(AlertRaised, answers))
+    answers = book.send(replace(filled(book.begin(), 90), order=LIQUIDATION))
+    assert "liquidation" in only(AlertRaised, answers).text
+    assert not rolled(answers + book.send(resume(book.due + 1), bar(book.due + 1, 100.0, key=FAR)))
 
 
 def test_a_profit_that_was_taken_is_not_rolled() -> None:
@@ -107,7 +104,6 @@ def test_a_manual_exit_that_outlasts_the_roll_keeps_the_next_contract_flat() -> 
 def test_a_manual_exit_during_a_roll_keeps_the_next_contract_flat(named: str) -> None:
     book = Rolling()
     order = book.begin()
-    assert FAR in refusal(book, request(book.due, "flat", instrument=NEAR, needs_confirmation=True))
     book.send(vote(book.due, "BUY", FAR), request(book.due, "flat", instrument=named))
     assert not rolled(book.send(filled(order, 100, minutes=book.due), bar(book.due + 1, 100, key=FAR)))
     assert rolled(book.send(unlock(book.due + 1, FAR), bar(book.due + 2, 100, key=FAR)))
@@ -118,8 +114,7 @@ def test_a_later_time_for_the_roll_does_not_add_the_old_contract_to_the_new() ->
     book.send(filled(orders_in(book.send(filled(book.begin(), 100)))["entry"], 100))
     near, far = book.desk.book.instruments
     later = replace(book.desk.book, instruments=(replace(near, expiry=future(NEAR, 500)["expiry"]), far))
-    desk = continued(book.desk, later, NO_CODE)
-    assert not all_of(OrderRequested, [*desk.apply(clock(book.due + 1)), *desk.apply(bar(book.due + 2, 100, key=NEAR))])
+    assert not all_of(OrderRequested, book.change(later) + book.send(vote(book.due + 1, "BUY", NEAR)))
 
 
 def test_a_stop_moves_by_the_spread_of_the_last_simultaneous_prices() -> None:
@@ -128,11 +123,13 @@ def test_a_stop_moves_by_the_spread_of_the_last_simultaneous_prices() -> None:
     assert orders_in(book.send(filled(book.begin(), 104)))["stop"].trigger_price == 93
 
 
-def test_a_vote_after_a_halted_roll_begins_a_new_trade() -> None:
+@pytest.mark.parametrize(("low", "stops"), [(95.0, [90]), (90.0, [])])
+def test_a_halted_roll_goes_on_after_the_resume_unless_its_stop_was_reached(low: float, stops: list[int]) -> None:
     book = Rolling()
-    book.send(pause(book.due), filled(book.begin(), 100), resume(book.due + 1))
-    assert not rolled(book.send(bar(book.due + 2, 100.0, key=FAR)))
-    assert orders_in(book.send(vote(book.due + 2, "BUY", FAR)))["stop"].trigger_distance
+    order = book.begin()
+    assert not rolled(book.send(pause(book.due), filled(order, 100)) + book.market([low, 100.0], book.due + 1, FAR))
+    orders = all_of(OrderRequested, book.send(resume(book.due + 2)))
+    assert [each.trigger_price for each in orders if each.protects] == stops
 
 
 def test_nobody_enters_the_next_contract_while_the_old_one_is_closing() -> None:
@@ -143,7 +140,7 @@ def test_nobody_enters_the_next_contract_while_the_old_one_is_closing() -> None:
 
 def test_a_roll_ends_when_the_contracts_are_no_longer_linked() -> None:
     book = Rolling()
-    book.begin()
+    order = book.begin()
     near, far = book.desk.book.instruments
-    desk = continued(book.desk, replace(book.desk.book, instruments=(replace(near, roll_to=far.roll_to), far)), NO_CODE)
-    assert not rolled(desk.apply(bar(book.due + 1, 100, key=FAR)))
+    book.change(replace(book.desk.book, instruments=(replace(near, roll_to=far.roll_to), far)))
+    assert not rolled(book.send(filled(order, 100), bar(book.due + 1, 100, key=FAR)))

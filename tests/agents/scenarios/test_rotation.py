@@ -9,7 +9,6 @@ import pytest
 from quorum.agents.common.rejections import WAITING_FOR_EXITS
 from quorum.schemas.events.decisions import BreakerReset, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from quorum.strategies.runtime import REPLAY
 from tests.agents.answers import canceled, filled, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause, trade
 from tests.agents.scene import Scene, all_of, only
@@ -43,7 +42,7 @@ def test_an_entry_gets_its_full_size_once_the_exit_has_filled(limit: dict[str, A
     scene, exit_order = leaving(**limit)
     assert only(TradeRejected, scene.send(vote(1.2, "BUY", ETH))).reason == WAITING_FOR_EXITS
     assert all_of(OrderRequested, scene.send(filled(exit_order, 100, "200", 1.3), clock(1.3))) == []
-    scene.send(filled(exit_order, 100, "400", 1.4, number=1))
+    scene.record(filled(exit_order, 100, "400", 1.4, number=1))
     if restarts:
         scene.restart()
     assert scene.desk.due == at(1.4)
@@ -68,21 +67,21 @@ def test_an_entry_does_not_wait_in_vain(limit: dict[str, Any], quantity: int) ->
 def test_an_entry_takes_the_room_that_there_is_if_the_exit_does_not_fill() -> None:
     scene, _ = leaving(**GROSS)
     scene.send(vote(1.2, "BUY", ETH))
-    assert all_of(OrderRequested, scene.market([100.0, 100.0], 2, ETH)) == []
-    assert only(OrderRequested, scene.market([100.0], 4, ETH)).quantity == 100
+    assert all_of(OrderRequested, scene.market([100.0] * 3, 2, ETH)) == []
+    assert only(OrderRequested, scene.send(clock(4.2))).quantity == 100
 
 
 def test_an_entry_is_sized_at_the_bar_that_comes_with_the_fill_however_long_the_weekend() -> None:
     scene, exit_order = leaving(**GROSS)
     scene.send(vote(1.2, "BUY", ETH), clock(50))
-    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, minutes=51), bar(51, 120.0, key=ETH))) == []
+    assert all_of(OrderRequested, scene.record(filled(exit_order, 100, minutes=51), bar(51, 120.0, key=ETH))) == []
     assert only(OrderRequested, scene.send(clock(51))).quantity == 500
 
 
 def test_an_entry_that_has_waited_is_judged_again() -> None:
     scene, exit_order = leaving(**GROSS)
-    scene.send(vote(1.2, "BUY", ETH), pause(1.3))
-    assert only(TradeRejected, scene.send(filled(exit_order, 100, minutes=1.4), clock(1.4))).reason == "paused"
+    scene.send(vote(1.2, "BUY", ETH))
+    assert only(TradeRejected, scene.send(pause(1.3), filled(exit_order, 100, minutes=1.4))).reason == "paused"
 
 
 def test_an_entry_that_is_no_longer_wanted_is_dropped() -> None:
@@ -102,26 +101,26 @@ def test_an_entry_goes_on_when_a_stop_is_faster_than_the_exit() -> None:
 
 def test_the_reset_of_a_breaker_does_not_put_off_a_waiting_entry() -> None:
     scene, exit_order = leaving({"flash_move_pct": 3, "cooldown_min": 1}, **GROSS)
-    scene.send(vote(1.2, "BUY", ETH), bar(2, 105.0), clock(3), filled(exit_order, 105, minutes=3.1))
+    scene.send(vote(1.2, "BUY", ETH), bar(2, 105.0), clock(3), bar(3, 100.0, key=ETH))
     assert only(BreakerReset, scene.emitted).key == BTC
-    assert scene.desk.due == at(3.1)
+    assert only(OrderRequested, scene.send(filled(exit_order, 105, minutes=3.1))).key == ETH
 
 
 def test_an_entry_waits_although_an_earlier_one_has_waited_in_vain() -> None:
     scene, _ = leaving(**GROSS)
     scene.send(vote(1.2, "BUY", ETH))
-    cut = only(OrderRequested, scene.market([100.0] * 3, 2, ETH))
-    assert only(TradeRejected, scene.send(canceled(cut, 4.1), vote(4.2, "SELL", ETH))).reason == WAITING_FOR_EXITS
+    cut = only(OrderRequested, scene.market([100.0] * 4, 2, ETH))
+    assert only(TradeRejected, scene.send(vote(5.1, "SELL", ETH), canceled(cut, 5.2))).reason == WAITING_FOR_EXITS
 
 
 @pytest.mark.parametrize("first", [BTC, ETH])
 def test_on_ticks_a_rotation_gets_its_full_size_whichever_bar_closes_first(first: str) -> None:
     rule = rule_file("return LONG if bar.close > min(closes) else FLAT", "closes=across(close)")
     limits = LOOSE_LIMITS | GROSS | {"order_pct": 60, "max_price_age_s": 120}
-    scene = Scene(rule_book(rule, [BTC, ETH], risk=limits), REPLAY)
+    scene = Scene(rule_book(rule, [BTC, ETH], risk=limits))
     for minute, eth in enumerate((90.0, 90.0, 90.0, 120.0, 120.0)):
         for lag, key in enumerate(sorted((BTC, ETH), key=first.__ne__)):
-            now = minute + (1 + lag) / 10
+            now = minute + (1 + lag) / 100
             fill_all(scene, scene.send(trade(now, eth if key == ETH else 100.0, minute, key)))
-    entry = only(OrderRequested, scene.send(clock(4.2)))
+    entry = all_of(OrderRequested, scene.emitted)[-1]
     assert (entry.instrument, str(entry.quantity)) == (ETH, "500")

@@ -9,22 +9,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.running import continued, locked_in
-from quorum.agents.series.evaluate import Runtime
+from quorum.agents.running import locked_in
 from quorum.schemas.base import Event, base_of
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.decisions import ConfirmationRequested, RuleFailed, TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import NO_ROOM, OrderRequested, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
-from quorum.strategies.load import load
-from tests.agents.answers import canceled, expired, filled, rejected, vote
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, decline, kill, make_input, pause, resume, rules
+from quorum.strategies.host.errors import described
+from tests.agents.answers import canceled, expired, filled, vote
+from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, decline, kill, make_input, pause, resume, rules
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.test_manual import request, unlock
-from tests.agents.trading import fill_all
+from tests.agents.trading import fill_all, refuse_all
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
 from tests.streams.accounts import with_account
@@ -37,7 +36,7 @@ SWITCH = 'return {"ETH": 1} if day.held else {"BTC": 1}'
 def scene_of(body: str | Code = FIXED, inputs: str = "", terms: str = MONTHLY, **sections: Any) -> Scene:
     code = portfolio_file(body, inputs, terms) if isinstance(body, str) else body
     sections = {"instruments": (ETH, BTC), **sections, "risk": {"max_position_pct": 100, **sections.get("risk", {})}}
-    scene = Scene(rule_book(code, **sections), Runtime(load))
+    scene = Scene(rule_book(code, **sections))
     scene.send(clock(0))
     return scene
 
@@ -45,7 +44,13 @@ def scene_of(body: str | Code = FIXED, inputs: str = "", terms: str = MONTHLY, *
 def step(scene: Scene, minute: float, btc: float = 100.0, eth: float = 100.0) -> list[Event]:
     """Restart the desk, and close a bar of both instruments."""
     scene.restart()
-    return scene.send(bar(minute, eth, key=ETH), bar(minute, btc), clock(minute))
+    return scene.moment(bar(minute, eth, key=ETH), bar(minute, btc), clock(minute))
+
+
+def settle(scene: Scene, answers: list[Event], price: float = 100.0) -> None:
+    """Fill the requested orders, and those that follow from the fills."""
+    while answers:
+        answers = fill_all(scene, answers, price)
 
 
 def orders(events: Iterable[Event]) -> list[str]:
@@ -71,10 +76,10 @@ def test_the_tolerance_spares_a_resize_but_no_entry_or_exit() -> None:
 
 def test_it_waits_for_a_late_bar_but_not_for_ever() -> None:
     scene = scene_of('return {"ETH": prices["ETH"] / 1000}', "prices=across(close)", 'every="bar"')
-    assert scene.send(bar(1, 100), clock(1), clock(1.02), bar(1, 90, key=ETH)) == []
-    assert only(WeightsWanted, scene.send(clock(1.03))).weights == {ETH: 0.09}
-    assert scene.send(bar(2, 100), clock(2), clock(2.04)) == []
-    assert only(WeightsWanted, scene.send(clock(2.05))).weights == {ETH: 0.09}
+    assert scene.send(bar(1, 100.0, observed_at=at(1.01)), clock(1.02)) == []
+    assert only(WeightsWanted, scene.send(bar(1, 90.0, key=ETH, observed_at=at(1.03)))).weights == {ETH: 0.09}
+    assert scene.send(bar(2, 100.0, observed_at=at(2.01)), clock(2.05)) == []
+    assert only(WeightsWanted, scene.send(clock(2.06))).weights == {ETH: 0.09}
 
 
 def test_windows_stay_aligned_when_a_bar_is_missing() -> None:
@@ -108,15 +113,13 @@ def test_an_operators_limit_scales_the_next_weights(limit: dict[str, float]) -> 
 
 def test_a_hedged_portfolio_is_built_in_steps_within_the_net_limit() -> None:
     scene = scene_of('return {"BTC": 0.5, "ETH": -0.5}', risk={"max_net_exposure_pct": 25})
-    for minute in range(1, 5):
-        fill_all(scene, step(scene, minute))
+    settle(scene, step(scene, 1))
     assert orders(scene.emitted) == ["buy 250 BTC", "sell 250 ETH"] * 2
 
 
-def test_what_exceeds_the_largest_order_follows_with_the_next_bar() -> None:
+def test_what_exceeds_the_largest_order_follows_its_fill() -> None:
     scene = scene_of(risk={"max_order_notional": 40_000})
-    for minute in range(1, 4):
-        fill_all(scene, step(scene, minute))
+    settle(scene, step(scene, 1))
     assert orders(scene.emitted) == ["buy 400 BTC", "buy 400 ETH", "buy 200 BTC"]
 
 
@@ -145,11 +148,8 @@ def test_a_slow_sale_holds_up_its_purchase_for_three_bars() -> None:
 
 def test_a_sale_that_the_venue_refuses_is_tried_again_and_still_pays() -> None:
     scene, sale = switching()
-    for _ in range(2):
-        sale = only(OrderRequested, scene.send(rejected(sale)))
-    assert orders(scene.send(rejected(sale), clock(11.5))) == []
-    fill_all(scene, step(scene, 12))
-    assert orders(scene.send(clock(12.1))) == ["buy 1000 ETH"]
+    refuse_all(scene, [sale])
+    assert orders(fill_all(scene, step(scene, 12))) == ["buy 1000 ETH"]
 
 
 def test_new_weights_with_every_bar_do_not_starve_the_purchases() -> None:
@@ -189,8 +189,7 @@ def test_a_vote_for_the_other_side_cancels_an_entry_until_it_turns_again(mode: s
 def test_the_rest_of_an_expired_entry_is_ordered_again() -> None:
     scene = scene_of('return {"BTC": 0.6}')
     entry = only(OrderRequested, step(scene, 1))
-    scene.send(filled(entry, 100, "100"), expired(entry))
-    assert orders(step(scene, 2)) == ["buy 500 BTC"]
+    assert orders(scene.send(filled(entry, 100, "100"), expired(entry))) == ["buy 500 BTC"]
 
 
 def test_a_vote_confirms_an_increase_but_neither_sizes_nor_closes_it() -> None:
@@ -225,16 +224,15 @@ def test_new_weights_void_a_question_about_the_old_ones() -> None:
 def test_a_lowered_limit_keeps_the_proportions_of_what_is_left_to_buy() -> None:
     scene = scene_of()
     entries = all_of(OrderRequested, step(scene, 1))
-    scene.send(rules(1, max_position_pct=30), *map(canceled, entries))
-    entries = all_of(OrderRequested, step(scene, 2))
+    entries = all_of(OrderRequested, scene.send(rules(1, max_position_pct=30), *map(canceled, entries)))
     assert orders(entries) == ["buy 300 BTC", "buy 200 ETH"]
-    scene.send(rules(2, max_position_pct=100), *map(canceled, entries))
-    assert orders(step(scene, 3)) == BOUGHT
+    assert orders(scene.send(rules(2, max_position_pct=100), *map(canceled, entries))) == BOUGHT
 
 
 def test_a_flat_between_two_attempts_to_enter_holds_until_it_is_unlocked() -> None:
     scene = scene_of('return {"BTC": 0.5}', risk={"manual_trades": True})
-    scene.send(canceled(only(OrderRequested, step(scene, 1))), request(1.5, "flat"))
+    refuse_all(scene, step(scene, 1))
+    scene.send(request(1.01, "flat"))
     assert orders(step(scene, 2) + step(scene, 3)) == []
     assert len([*locked_in(scene.desk)]) == 1
     assert orders(scene.send(unlock(3.5), clock(3.5)) + step(scene, 4)) == ["buy 500 BTC"]
@@ -257,8 +255,8 @@ def test_an_entry_that_was_ended_by_hand_waits_for_new_weights() -> None:
 def test_a_pause_only_postpones_the_increases() -> None:
     scene = scene_of()
     entries = all_of(OrderRequested, step(scene, 1))
-    scene.send(pause(1), *map(canceled, entries))
-    assert len(all_of(TradeRejected, step(scene, 2) + step(scene, 3))) == 2
+    answers = scene.send(pause(1), *map(canceled, entries))
+    assert len(all_of(TradeRejected, answers + step(scene, 2) + step(scene, 3))) == 2
     assert orders(scene.send(resume(3.5)) + step(scene, 4)) == BOUGHT
 
 
@@ -267,7 +265,7 @@ def test_the_weights_are_restored_after_the_kill_switch() -> None:
     fill_all(scene, step(scene, 1))
     step(scene, 2)
     fill_all(scene, scene.send(kill(2.5)))
-    assert (orders(step(scene, 3)), scene.desk.view.portfolio.invested) == ([], set())
+    assert (orders(step(scene, 3)), scene.desk.active) == ([], {})
     assert orders(scene.send(resume(3.5)) + step(scene, 4)) == BOUGHT
 
 
@@ -285,7 +283,7 @@ def test_new_settings_rebalance_only_if_they_concern_the_weights(size: float, tr
     scene = scene_of('return {"BTC": size}', "size=0.1", strategy={"with": {"size": 0.5}})
     fill_all(scene, step(scene, 1))
     after = scene_of('return {"BTC": size}', "size=0.1", strategy={"with": {"size": size}}, mark_every_min=30)
-    scene.desk = continued(scene.desk, after.desk.book, Runtime(load))
+    scene.change(after.desk.book)
     answers = step(scene, 2)
     assert (orders(answers), bool(answers)) == (traded, bool(traded))
 
@@ -306,18 +304,22 @@ def test_new_settings_rebalance_only_if_they_concern_the_weights(size: float, tr
         ('day.held["BTC"]', "KeyError: 'BTC'"),
     ],
 )
-def test_invalid_weights_name_their_line_and_cause_no_order(answer: str, error: str) -> None:
+def test_invalid_weights_say_what_is_wrong_and_cause_no_order(answer: str, error: str) -> None:
     scene = scene_of(
         f"if day.year:\n    return {answer}\nreturn {{}}", instruments=({"id": ETH, "shortable": False}, BTC)
     )
-    assert only(RuleFailed, step(scene, 1) + step(scene, 2)).error.startswith(f"line 8: {error}")
+    with pytest.raises((QuorumError, KeyError)) as raised:
+        step(scene, 1)
+    assert error in described(raised.value)
     assert orders(scene.emitted) == []
 
 
-def test_a_failed_portfolio_keeps_its_indicators_until_it_is_resumed() -> None:
+def test_a_failed_portfolio_keeps_its_indicators() -> None:
     scene = scene_of('return {"BTC": 1 / gain}', 'gain=(close - sma(2)).of("BTC")')
-    assert all_of(RuleFailed, step(scene, 1, 92) + step(scene, 2, 92))
-    assert orders(scene.send(resume(2.5)) + step(scene, 3)) == ["buy 250 BTC"]
+    step(scene, 1, 92)
+    with pytest.raises(ZeroDivisionError):
+        step(scene, 2, 92)
+    assert orders(step(scene, 3)) == ["buy 250 BTC"]
 
 
 @pytest.mark.parametrize(
@@ -325,7 +327,6 @@ def test_a_failed_portfolio_keeps_its_indicators_until_it_is_resumed() -> None:
     [
         ({"inputs": "gain=roc(5)"}, "`gain` must choose its instruments once"),
         ({"terms": 'every="fortnight"'}, 'line 5: write every="bar"'),
-        ({"strategy": {"stop_atr": 2}}, "remove this setting, at `strategy.stop_atr`"),
         (
             {"body": Code.of("p.py", "from quorum import portfolio as p\n@p\ndef f(day): pass")},
             "must begin with `@port",
@@ -359,7 +360,7 @@ def test_reversals_beyond_the_limit_wait_and_get_their_whole_weights() -> None:
     scene = scene_of('return {"BTC": (x := -0.5 if day.held else 0.5), "ETH": -x}', terms='every="bar"')
     fill_all(scene, step(scene, 1))
     exits = all_of(OrderRequested, step(scene, 2, 125, 125))
-    answers = scene.send(*(filled(each, 125, minutes=2.1) for each in exits), clock(2.1))
+    answers = scene.moment(*(filled(each, 125, minutes=2.1) for each in exits), clock(2.1))
     assert orders([*exits, *answers]) == ["sell 500 BTC", "buy 500 ETH", "sell 400 BTC", "buy 400 ETH"]
 
 
@@ -368,10 +369,8 @@ def test_reversals_beyond_the_limit_wait_and_get_their_whole_weights() -> None:
 )
 def test_a_rebalance_in_slices_goes_on_after_a_split(shares: float, slices: list[str]) -> None:
     scene = scene_of('return {"BTC": 0.5}', risk={"max_order_notional": 20_000})
-    fill_all(scene, step(scene, 1))
-    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=shares))
-    for minute in (2, 3, 4):
-        fill_all(scene, step(scene, minute, 100 / shares), 100 / shares)
+    scene.record(filled(only(OrderRequested, step(scene, 1)), 100))
+    settle(scene, scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=shares)), 100 / shares)
     assert orders(scene.emitted) == ["buy 200 BTC", *slices]
 
 
@@ -397,14 +396,13 @@ def test_a_remainder_without_room_at_the_venue_is_not_ordered_again(reason: str,
     scene = scene_of('return {"BTC": 0.5}')
     order = only(OrderRequested, step(scene, 1))
     scene.send(replace(filled(order, 100), quantity=Decimal(499), leaves_quantity=Decimal(1)))
-    scene.send(replace(canceled(order), reason=reason))
-    assert orders(step(scene, 2)) == again
+    assert orders(scene.send(replace(canceled(order), reason=reason)) + step(scene, 2)) == again
 
 
 @pytest.mark.parametrize("is_real", [False, True])
 def test_an_entry_that_a_real_venue_has_hardly_filled_raises_an_alert(*, is_real: bool) -> None:
     book = scene_of().desk.book
-    scene = Scene(with_account(book) if is_real else book, Runtime(load))
+    scene = Scene(with_account(book) if is_real else book)
     scene.send(clock(0))
     first, second = all_of(OrderRequested, step(scene, 1))
     scene.send(replace(filled(second, 100), quantity=Decimal(40), leaves_quantity=Decimal(360)))
@@ -415,6 +413,6 @@ def test_a_rotation_goes_on_at_once_after_an_exit_whose_dust_was_written_off() -
     scene = scene_of(SWITCH, terms='every="bar"')
     fill_all(scene, step(scene, 1))
     sale, dust = only(OrderRequested, step(scene, 2)), Decimal("0.001")
-    scene.send(replace(filled(sale, 100), quantity=sale.quantity - dust, leaves_quantity=dust))
-    scene.send(make_input(PositionAdjusted, 2, BTC, reason="dust", quantity=-dust, price=Decimal(0), order=sale.id))
+    scene.record(replace(filled(sale, 100), quantity=sale.quantity - dust, leaves_quantity=dust))
+    scene.record(make_input(PositionAdjusted, 2, BTC, reason="dust", quantity=-dust, price=Decimal(0), order=sale.id))
     assert only(OrderRequested, scene.send(canceled(sale), clock(2.1))).key == ETH

@@ -24,7 +24,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TOPICS
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
@@ -203,7 +203,7 @@ class Sequencer(Part):
             for topic in offsets.keys() - {CONTROL}:
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
-            self._mark_fills()
+            self._mark_answers()
         topics = INPUTS if needed else COMMANDS
         inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady)
         try:
@@ -227,12 +227,12 @@ class Sequencer(Part):
             self._alerts += [loss_alert(CONTROL, book, self._steady()) for book in self._books]
             self._write([])  # a partition without books takes no turn that would save the offset
 
-    def _mark_fills(self) -> None:
-        """Save where the fills end before a book's first entry, because the book reads them from there.
+    def _mark_answers(self) -> None:
+        """Save where fills and targets end before a book's first entry, because the book reads them from there.
 
-        The executor of a venue may write as soon as a desk has started the book, before this sequencer learns of it.
+        A strategy or a venue's executor may write as soon as the book has started, before this sequencer learns of it.
         """
-        for (topic, n), (_, end) in bounds_of(self._kafka, places_of(FILL_TOPICS)).items():
+        for (topic, n), (_, end) in bounds_of(self._kafka, places_of((*FILL_TOPICS, *TARGET_TOPICS))).items():
             self._journal.offsets.setdefault(topic, {}).setdefault(str(n), end)
 
     def _check_journal(self) -> None:
@@ -304,7 +304,7 @@ class Sequencer(Part):
             if self._refuses_for_all:
                 self._meter.unread(topic)
             return False
-        if topic == CONTROL:
+        if topic == CONTROL or (topic == TARGETS and head.name):  # the others may not know a new book yet
             return self._is_for_partition(head)
         return self._refuses_for_all or self._intake.knows(head.name)
 
@@ -314,7 +314,8 @@ class Sequencer(Part):
         if isinstance(accepted, RecordRefused):
             head = head_of(record.value)
             is_early = is_in_the_future(record.topic, head.observed_at, max(now, latest))
-            if self._refuses_for_all or record.topic == CONTROL or head.is_market_data_on(record.topic) or is_early:
+            is_own = record.topic in (CONTROL, TARGETS) or head.is_market_data_on(record.topic)
+            if self._refuses_for_all or is_own or is_early:
                 self._letters.append(accepted)
                 alert = alert_about(accepted, self._intake.concerned(record.topic, head.name))
                 self._alerts.extend([alert] if alert else [])

@@ -2,7 +2,7 @@
 
 1. The file is sealed. From then on nobody can write to it, and the process that ran the book exits.
 2. Its events and its snapshots are copied. The copies are marked, so that no role acts on them a second time.
-3. A `BookMoved` tells the sequencer where the book's journal continues. Desk and executor restore their snapshots.
+3. A `BookMoved` tells the sequencer where the book's journal continues. The other roles restore their snapshots.
 4. The book's settings are copied, and all workers learn that it runs.
 
 No step leaves two writers. After a crash, the same call finds out what is done, and does the rest.
@@ -35,6 +35,7 @@ from quorum.schemas.topics import (
     ORDERS,
     PAPER_FILLS,
     PROGRESS,
+    STRATEGY_STATES,
     TOPIC_OF,
     VERDICTS,
 )
@@ -190,16 +191,20 @@ class Move(Part):
     def _partition_in(self, topic: str) -> int:
         return self._partition % PARTITIONS_OF[topic]
 
+    def _start_of_copies(self, topic: str) -> int:
+        since_ms = (self._store.fact("sealed_at") - NS_PER_MIN) // NS_PER_MS
+        return offset_at(self._kafka, topic, self._partition_in(topic), since_ms)
+
     def _copied(self, topic: str) -> int:
         """Return the position of the last event that an earlier attempt has copied to a topic."""
-        place, since_ms = (topic, self._partition_in(topic)), (self._store.fact("sealed_at") - NS_PER_MIN) // NS_PER_MS
+        place = topic, self._partition_in(topic)
         await_commits(self._kafka, *place)
-        records = read_back(self._kafka, *place, offset_at(self._kafka, *place, since_ms))
+        records = read_back(self._kafka, *place, self._start_of_copies(topic))
         marks = ((header_of(record, MOVED) or b"").partition(b"/") for record in records)
         return max((int(at) for book, _, at in marks if book == self._name.encode() and at.isdigit()), default=0)
 
     def _save(self, producer: Producer) -> None:
-        """Write the desk's progress, and the snapshots from which desk and executor continue after the copies."""
+        """Write the desk's progress, and the snapshots from which desk, strategy and executor continue."""
         trading, mark = self._trading(), self._mark(self._store.position_before(JOURNAL))
         trading.account.is_moving = True
         places = [(topic, self._partition) for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)]
@@ -210,6 +215,9 @@ class Move(Part):
             for event in (trading.desk.processed(), trading.desk.saved(), trading.account.saved(ends)):
                 topic = self._kafka.name(TOPIC_OF[type(event)])
                 produce(producer, topic, event, self._partition, (OFFSET, b"%d" % ends.journal), mark)
+            if row := self._store.last(STRATEGY_STATES):  # it may be older, so the strategy looks through the copies
+                topic, start = self._kafka.name(STRATEGY_STATES), (OFFSET, b"%d" % self._start_of_copies(JOURNAL))
+                produce(producer, topic, self._store.event(row), self._partition, start, mark)
 
     def _announce(self) -> None:
         last, now = self._last_entry(), time.time_ns()

@@ -3,6 +3,9 @@
 Desk and paper account are those of the live system. Answers from models and the venue come from the journal as long as
 the book asks the same. Anything new is answered as in any replay, after the latency in the settings. So an unchanged
 book repeats its live decisions, and a changed one differs only by its own decisions.
+
+Targets depend on fills. So the journal's targets count only if a whole paper session is repeated unchanged, or if they
+are another program's. Otherwise the book's code runs again, and its answers are journaled before the next clock tick.
 """
 
 from __future__ import annotations
@@ -35,24 +38,25 @@ from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, book_of, settings_of
-from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.control import BookChangeRequested
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.execution import CancelRequested, ReleaseRequested
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.events.predictions import Prediction
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import (
     QuestionAsked,
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
 )
-from quorum.schemas.topics import BOOKS, ORDERS, PROGRESS, TOPIC_OF
+from quorum.schemas.topics import BOOKS, ORDERS, PROGRESS, TARGETS, TOPIC_OF
 from quorum.storage.log import FileLog
 from quorum.storage.rundir import BOOK, new_run
+from quorum.strategies import runtime
+from quorum.strategies.host.follower import Follower
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.paper.account import Order, PaperBook
 
@@ -82,17 +86,16 @@ class Session:
         self._instruments = tuple(traded)
         self._prices = PriceSampler(replace(book, instruments=tuple(traded.values())))
         answers = [entry for entry in self._entries() if TOPIC_OF[type(entry)] in _ANSWERS]
-        predicted = {answer.model_sha256 for answer in answers if isinstance(answer, Prediction)}
-        if (model := model_of(book)) and model_sha256(book, model) not in predicted:
-            raise ArchiveError(f"the journal has no answers of {model} with these settings; omit --engine journal")
-        self._live_answers = {answer.id: answer for answer in answers if not isinstance(answer, Prediction)}
+        self._live_answers = {answer.id: answer for answer in answers}
         """Live answers from the venue and the models, by id."""
         verdicts = [answer for answer in answers if isinstance(answer, VerdictGiven | VerdictFailed)]
         recorded = RecordedVerdicts((f"journal of {book.name}", verdict) for verdict in verdicts)
         recording = None if settings.cassette is None else load_asked(settings.cassette)
         self._gateway = ReplayGateway(book, recorded, offline_voters(book), recording)
         external_settings = None if changes else book
-        self._host = BookHost(book.name, external_settings, book.code)
+        self._host = BookHost(book.name, external_settings)
+        is_repeated = self._uses_live_settings and next(self._entries()).seq == 1 and not book.accounts
+        self._follower = None if is_repeated else Follower(book.name, external_settings, runtime.live(book.code))
         self._paper = PaperBook(book.name, external_settings)
         self._awaited: dict[str, Event] = {}
         """Answers that are delivered at their place in the journal."""
@@ -164,18 +167,36 @@ class Session:
                 yield run
                 run = []
             yield from self._due(entry.observed_at, run)
-            if is_market:
-                if entry.key in self._instruments:
-                    run.append(entry)
-            elif isinstance(entry, BookChangeRequested) and not self._uses_live_settings:
-                if entry.seq == 1:
-                    yield [replace(entry, settings=settings_of(self.book))]
-            elif entry.id not in self._live_answers:
-                yield [entry]
-            elif entry.id in self._awaited:
-                yield [replace(self._awaited.pop(entry.id), observed_at=entry.observed_at)]
+            if not is_market:
+                yield from ([each] for each in self._in_place_of(entry))
+            elif entry.key in self._instruments:
+                run.append(entry)
         if run:
             yield run
+
+    def _in_place_of(self, entry: Event) -> Iterator[Event]:
+        """Yield what the book gets where the journal has an entry other than market data."""
+        if isinstance(entry, BookChangeRequested) and not self._uses_live_settings:
+            if entry.seq == 1:
+                yield replace(entry, settings=settings_of(self.book))
+        elif TOPIC_OF[type(entry)] == TARGETS:
+            yield from self._in_place_of_answer(entry)
+        elif entry.id not in self._live_answers:
+            if self._follower and type(entry) is ClockTicked:
+                yield from self._follower.answers(entry.observed_at)
+            yield entry
+        elif entry.id in self._awaited:
+            yield replace(self._awaited.pop(entry.id), observed_at=entry.observed_at)
+
+    def _in_place_of_answer(self, entry: Event) -> Sequence[Event]:
+        """Return the live answer of a strategy or a risk file if it counts, or else the new ones."""
+        desk = self._host.running.desk
+        is_external = isinstance(entry, TargetsStated) and desk and desk.book.strategy.rule == "external"
+        if self._follower and not is_external:
+            return self._follower.answers(entry.observed_at)
+        if isinstance(entry, TargetsStated) and entry.saw:  # the entries may have other numbers now
+            return [replace(entry, saw=max(entry.saw + self._host.seq + 1 - entry.seq, 1))]
+        return [entry]
 
     def _due(self, now: int, run: list[Event]) -> Iterator[list[Event]]:
         """Yield the due answers that are not in the journal, preceded by the market events before them."""
@@ -226,6 +247,8 @@ class Session:
             self._rows += len(entries)
             self._prices.process(Frame.of_events(entries, self._instruments), self._rows)
         emitted = self._host.feed(entries)
+        if self._follower:
+            self._follower.feed(entries)
         for entry in entries:
             self._log.journal(entry)
             self._paper.add_entry(entry.seq, entry)
@@ -241,6 +264,9 @@ class Session:
         failure = self._host.failure
         if failure is not None:
             raise StoppedError(failure.agent, failure.cause, failure.seq, failure.error)
+        self._execute()
+
+    def _execute(self) -> None:
         self._paper.update_progress(self._host.processed())
         self._paper.advance()
         for answer in self._paper.release(NEVER - 1):

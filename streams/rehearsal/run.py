@@ -9,7 +9,7 @@ from contextlib import ExitStack
 
 from msgspec import structs
 
-from quorum.agents.desk import Desk
+from quorum.agents.consensus.chart import Chart
 from quorum.agents.series.quoted import QUOTED
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -17,10 +17,8 @@ from quorum.replay.pace import WallPacer
 from quorum.replay.settings import Progress, Settings
 from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.storage.rundir import new_run
-from quorum.strategies.runtime import REPLAY
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
@@ -28,6 +26,7 @@ from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
+from quorum.streams.rehearsal.strategy import RehearsalStrategy
 from quorum.streams.supervision import Part, Threads
 
 END_S = 30.0
@@ -45,13 +44,10 @@ def rehearse(
     The topics are deleted at the end. `stopping` ends the run between two entries; the log up to there is written.
     Raises ArchiveError if the archive is unusable, KafkaError if a part fails or does not respond.
     """
-    if code := model_of(book):
-        raise BookError(f"{code.file}: a @model cannot be rehearsed; omit --engine, or run `quorum live`")
     if book.retrieves:
         raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
-    desk = Desk(book, REPLAY)
-    read = dict(desk.strategy.runner.graph.series if desk.strategy.runner else ())
-    if {*read, *desk.voting.chart.series}.difference(QUOTED):
+    strategy = RehearsalStrategy(book)
+    if {*strategy.host.series, *strategy.desk.derived(Chart).series}.difference(QUOTED):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
@@ -66,7 +62,7 @@ def rehearse(
         def show(now: int, entries: int) -> None:
             on_progress(Progress(*source.span, now, entries))
 
-        sequencer = RehearsalSequencer(stage, book, source, on_progress=show)
+        sequencer = RehearsalSequencer(stage, strategy, source, on_progress=show)
         if settings.speed is not None:
             sequencer.pacer = WallPacer(settings.speed, lambda: None)
         parts: dict[str, Part] = {

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from quorum.agents.common.snapshot import NEVER
 from quorum.archive.reader.archive import Archive, archived_inputs
 from quorum.archive.reader.event_reader import RANKS
-from quorum.replay.engine import CLOCK_RANK, MARKET_RANK
+from quorum.replay.engine import CLOCK_RANK, MARKET_RANK, RANK_OF, TARGETS_RANK
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.pace import WallPacer
 from quorum.schemas.base import NS_PER_MIN, Event, derived_id
@@ -45,6 +45,7 @@ from quorum.streams.kafka.wire import places_of
 from quorum.streams.paper.account import PaperBook, snapshot_key
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.raw_records import Record
+from quorum.streams.rehearsal.strategy import RehearsalStrategy
 from quorum.streams.supervision import Part, Turns
 
 PART = "sequencer"
@@ -106,8 +107,11 @@ class RehearsalExecutor(PaperExecutor):
 class RehearsalSequencer(Part):
     """Publishes an archive and sequences it on archive time, for one book."""
 
-    def __init__(self, kafka: Kafka, book: Book, source: Archive, *, on_progress: Callable[[int, int], None]) -> None:
+    def __init__(
+        self, kafka: Kafka, strategy: RehearsalStrategy, source: Archive, *, on_progress: Callable[[int, int], None]
+    ) -> None:
         """`on_progress` receives the archive's time, in ns, and the number of entries so far."""
+        self._strategy, book = strategy, strategy.desk.book
         self._kafka, self._partition = kafka, partition_of(book.name)
         self._journal = Journal(kafka, self._partition)
         self._intake = Intake([replace(book, accounts={})], is_live=False)  # always on paper
@@ -126,7 +130,7 @@ class RehearsalSequencer(Part):
         self._questions: dict[str, int] = {}
         self._verdicts: list[Response] = []
         """Verdicts received since the last step."""
-        self._answered = self._fills = 0
+        self._answered = self._fills = self._checks = self._ticked_at = 0
         self._desk = self._executor = JournalProcessed(id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN)
         self._shown = 0
         self._last_shown = ""
@@ -165,16 +169,28 @@ class RehearsalSequencer(Part):
             heappush(self._answers, (verdict.observed_at, _rank(verdict), self._questions[verdict.request_id], verdict))
         self._answered += len(self._verdicts)
         self._verdicts.clear()
-        self._step()
+        if self._has_moment_ended():
+            self._ask_strategy(self._journal.last[self._name])
+        else:
+            self._step()
         self._on_progress(self._journal.last[self._name], self._journal.seqs[self._name])
 
+    def _has_moment_ended(self) -> bool:
+        """Return whether bars have closed, and no more market data of their time follows."""
+        following, present = self._next_input(), (self._journal.last[self._name], MARKET_RANK)
+        return bool(self._strategy.closed) and (following is None or following[:2] > present)
+
+    def _ask_strategy(self, now: int) -> None:
+        self._strategy.answer(now, lambda targets: self._advance([targets]))
+
     def _step(self) -> None:
-        """Journal the next event by time and rank: an input, an answer, or a clock tick."""
+        """Journal the next event by time and rank: an input, an answer, targets, or a clock tick."""
         next_input = self._next_input()
         answer = self._answers[0] if self._answers else None
         clock = (self._desk.due or NEVER, CLOCK_RANK)
         venue = (self._executor.due or NEVER, RANKS[FILLS])
-        first = min(clock, venue, next_input[:2] if next_input else (NEVER, 0), answer[:2] if answer else (NEVER, 0))
+        strategy = (self._strategy.host.due, TARGETS_RANK)
+        first = min(clock, venue, strategy, *(each[:2] for each in (next_input, answer) if each))
         if next_input is None and first[0] > self._end():
             if answer is None:
                 self.done.set()
@@ -183,6 +199,8 @@ class RehearsalSequencer(Part):
         self._wait_for_pace(first[0])
         if venue == first:
             self._show(first[0])
+        elif strategy == first:
+            self._ask_strategy(first[0])
         elif answer is not None and answer[:2] == first:
             if not is_night_after(heappop(self._answers)[3], self._prices_end):
                 self._advance([answer[3]])
@@ -240,10 +258,18 @@ class RehearsalSequencer(Part):
         return events
 
     def _advance(self, events: list[Event], tick: int | None = None) -> None:
-        if tick is not None:
-            events = [*events, self._journal.clock(self._name, tick)]
-        self._journal.write([self._journal.entry(event, self._name) for event in events], self._refused)
+        journal, name = self._journal, self._name
+        entries = [journal.entry(event, name) for event in events]
+        if tick == self._ticked_at:
+            journal.end_moment(name, entries)
+        elif tick is not None:
+            entries.append(journal.entry(journal.clock(name, tick), name))
+            self._ticked_at = tick
+        journal.write(entries, self._refused)
         self._refused.clear()
+        for answer in (answer for entry in entries for answer in self._strategy.follow(entry)):
+            self._checks += 1
+            heappush(self._answers, (answer.observed_at, TARGETS_RANK, self._checks, answer))
 
     def _show(self, now: int, row: Event | None = None) -> None:
         """Show the executor the time, and optionally a market event ahead of its entry. Nothing is journaled."""
@@ -338,4 +364,4 @@ class RehearsalSequencer(Part):
 
 def _rank(event: Event) -> int:
     topic = TOPIC_OF[type(event)]
-    return MARKET_RANK if topic in ("ticks", "bars") else RANKS[topic]
+    return MARKET_RANK if topic in ("ticks", "bars") else RANK_OF[type(event)]

@@ -38,7 +38,7 @@ from tests.patience import PATIENCE_S, is_reached
 ANSWERS = [
     (topic.name, n)
     for topic in TOPICS
-    if topic.name in ("verdicts", *FILL_TOPICS, "orders")
+    if topic.name in ("verdicts", "targets", *FILL_TOPICS, "orders")
     for n in range(topic.partitions)
 ]
 QUIET_S = 1.5

@@ -39,7 +39,7 @@ BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
     desk = present_state(KafkaLog(kafka), book).running.desk
     assert desk is not None
-    return {name: desk.portfolio.state.quantity(k) for k, name in enumerate(desk.view.instruments)}
+    return {name: each.position.quantity for name, each in desk.holdings.items()}
 
 
 def entries(kafka: Kafka, book: str) -> int:
@@ -124,8 +124,8 @@ def test_editing_a_running_book_keeps_its_positions(kafka: Kafka, tmp_path: Path
 def other_release(folder: Path) -> Path:
     """Return a copy of the source tree that decides differently: its positions are half as large."""
     shutil.copytree(ROOT / "quorum", folder / "quorum")
-    path = folder / "quorum" / "agents" / "risk" / "sizer.py"
-    code, statement = path.read_text(encoding="utf-8"), 'percent_of(entry.equity, entry.view.risk.exact["order_pct"])'
+    path = folder / "quorum" / "agents" / "goals" / "sizer.py"
+    code, statement = path.read_text(encoding="utf-8"), 'desk.exact["order_pct"]'
     assert statement in code
     path.write_text(code.replace(statement, f"{statement} / 2"), encoding="utf-8")
     return folder

@@ -30,7 +30,7 @@ def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka,
     session = Session(kafka, tmp_path)
     session.books = [tmp_path / "alpha.yaml"]
     try:
-        workers = {role: session.start("ops", "worker", role) for role in ("sequencer", "desk", "executor")}
+        workers = {role: session.start("ops", "worker", role) for role in ("sequencer", "desk", "strategy", "executor")}
         session.wait_for_clocks(book)
         session.kill(workers["desk"])
         events = sample_events(book, 5_000)

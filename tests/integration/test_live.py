@@ -25,7 +25,7 @@ from tests.connectors.models.own import BUY
 from tests.integration.feeding import published
 from tests.integration.session import Session, sample_events, write_live_book
 
-ROLES = ("sequencer", "desk", "gateway", "executor")
+ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
 
 
 def command(kind: type[BookPaused | BookResumed], book: str) -> BookPaused | BookResumed:
@@ -36,7 +36,7 @@ def command(kind: type[BookPaused | BookResumed], book: str) -> BookPaused | Boo
 
 @pytest.mark.parametrize("seed", [1])
 def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tmp_path: Path, seed: int) -> None:
-    rng = random.Random(seed)
+    victims = random.Random(seed).sample(ROLES, len(ROLES))
     book = write_live_book(tmp_path / "alpha.yaml", "alpha", deadline_s=600)
     first_is_down = replace(kafka, bootstrap=f"127.0.0.1:1, {kafka.bootstrap}")  # any living address must do
     session = Session(first_is_down, tmp_path)
@@ -53,7 +53,7 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
                 session.send_events([command(BookPaused, "alpha")])
             if n == 2:
                 session.send_events([command(BookResumed, "alpha")])
-            role = rng.choice(ROLES)
+            role = victims[n % len(victims)]
             session.kill(workers[role])
             workers[role] = session.start("ops", "worker", role, "--worker", role)
         session.wait_for("a voter has answered", lambda: bool(published(kafka, "verdicts")))
@@ -80,7 +80,7 @@ def test_an_agents_tools_read_the_journal_and_its_steps_are_logged(kafka: Kafka,
     file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | own))
     trust_books([load_book(file)])
     try:
-        for role in ROLES[:3]:
+        for role in ROLES[:-1]:
             session.start("ops", "worker", role, "--worker", role)
         session.wait_for_clocks(book)
         session.send_events(each for each in sample_events(book, 5) if isinstance(each, BarClosed))

@@ -56,7 +56,7 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     prelude = f"{NO_BACKLOG}; from quorum.streams.desk import worker; worker.SNAPSHOT_EVERY_NS = 10**9"
     with closing(Session(kafka, tmp_path, prelude)) as session:
         session.books = [path]
-        for role in ("sequencer", "executor"):
+        for role in ("sequencer", "strategy", "executor"):
             session.start("ops", "worker", role, "--worker", role)
         for groups in (BEFORE, AFTER):
             desk = session.start("ops", "worker", "desk", "--worker", "desk")
@@ -77,6 +77,6 @@ def test_a_managed_position_is_carried_through_a_restart_and_passes_the_audit(
     assert "max_net_exposure_pct" in {clamp.limit for clamp in add.clamps}
     assert {"trailing_stop", "partial_take_profit"} <= {order.exit_kind for order in all_of(OrderRequested, log)}
     assert ("fast_move", "close") in {(each.rule, each.action) for each in all_of(BreakerTripped, log)}
-    assert any("breaker closes" in each.reason for each in all_of(TradeProposed, log))
+    assert any("must be closed: fast_move" in each.reason for each in all_of(TradeProposed, log))
     assert all_of(PositionChanged, log)[-1].quantity == 0
     assert [trade.pnl > 0 for trade in all_of(TradeClosed, log)] == [True]

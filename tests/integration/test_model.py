@@ -24,10 +24,8 @@ from tests.strategies.models import BTC, write_model
 pytestmark = pytest.mark.nightly
 
 
-def test_a_restarted_gateway_rebuilds_the_features_and_the_session_passes_an_audit(
-    kafka: Kafka, tmp_path: Path
-) -> None:
-    path = write_model(tmp_path, feature="rsi(2)", features={"bar_s": 3_600})  # so that no answer expires
+def test_a_restarted_worker_keeps_the_features_and_the_session_passes_an_audit(kafka: Kafka, tmp_path: Path) -> None:
+    path = write_model(tmp_path, feature="rsi(2)", features={"bar_s": 3_600})
     book, session = load_book(path), Session(kafka, tmp_path)
     session.books.append(path)
 
@@ -58,4 +56,4 @@ def test_a_restarted_gateway_rebuilds_the_features_and_the_session_passes_an_aud
         session.close()
     assert wanted() == ["dip.py wants flat: strength 100", "dip.py wants long: strength 25"]
     export(KafkaLog(kafka), book.name, tmp_path / "run")
-    assert any("@model" in each for each in audit(tmp_path / "run").trusted)
+    assert audit(tmp_path / "run", code=[tmp_path / "dip.py"]).reran

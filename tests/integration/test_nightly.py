@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from quorum.agents.common.snapshot import Reindex
-from quorum.agents.memory.agent import Memory
-from quorum.agents.state.view import View
+from quorum.agents.common.snapshot import pack, unpack
+from quorum.agents.state.memory import Memory
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from tests.agents.builders import BTC
@@ -28,16 +28,10 @@ desk.Memory = experienced()
 """
 
 
-def experienced() -> type[Memory]:
-    """Return a memory that starts with a month of trades, for which no test can wait."""
-    snapshot = restored(book_of(), month()).memory.snapshot()
-
-    class Experienced(Memory):
-        def __init__(self, view: View) -> None:
-            super().__init__(view)
-            self.restore(snapshot, Reindex(view.instruments, view.instruments), modules_off=["lessons"])
-
-    return Experienced
+def experienced() -> Callable[[], Memory]:
+    """Return a function that builds a memory with a month of trades, for which no test can wait."""
+    saved = pack(restored(book_of(), month()).desk.memory)
+    return lambda: unpack(saved, Memory)
 
 
 def statuses() -> list[str]:

@@ -69,7 +69,7 @@ ROUTES = {
     "channels": {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_URL"}},
     "routes": [{"to": ["a"], "kinds": ["other"]}],
 }
-WORKERS = ("sequencer", "desk", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed")
+WORKERS = ("sequencer", "desk", "strategy", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed")
 SOURCES: tuple[Role, ...] = ("prices", "texts")
 
 

@@ -58,7 +58,7 @@ from tests.replay.memorylog import MemoryLog
 
 pytestmark = pytest.mark.nightly
 
-ROLES = ("sequencer", "desk", "gateway", "executor")
+ROLES = ("sequencer", "desk", "strategy", "gateway", "executor")
 SNAPSHOTS_EVERY_5_S = "from quorum.streams.desk import worker as desk; desk.SNAPSHOT_EVERY_NS = 5 * 10**9"
 """Lets a killed desk resume from a snapshot instead of the start of the journal."""
 Command = BookPaused | BookResumed | TradeConfirmed | TradeDeclined | KillSwitchPulled | RulesChanged
@@ -286,6 +286,7 @@ def play(session: Session, feeds: dict[str, list[Event]], supervisor: Supervisor
         90: lambda: supervisor.kill("sequencer"),
         100: lambda: operator.send(BookResumed, "binance-2024"),
         140: lambda: supervisor.kill("desk"),
+        160: lambda: supervisor.kill("strategy"),
         180: lambda: supervisor.kill("gateway"),
         200: lambda: operator.send(RulesChanged, "perp-2022", changes={"order_pct": 5.0}),
         240: supervisor.stop_desk,

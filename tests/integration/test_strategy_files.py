@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from quorum.archive.reader.archive import open_archive
-from quorum.connectors.files.trust import trust_folder
+from quorum.connectors.files.trust import is_trusted, trust_folder
 from quorum.replay.audit.run import audit
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -23,7 +23,7 @@ from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import present_state
-from quorum.streams.ops.commands import FOLLOWED, positions_of
+from quorum.streams.ops.commands import positions_of
 from quorum.streams.ops.export import export
 from quorum.streams.rehearsal.run import rehearse
 from tests.cli.commands import quorum
@@ -67,12 +67,7 @@ def test_a_rule_with_limit_entries_writes_the_same_log_on_kafka(broker: Kafka, t
     assert not trust_folder().exists(), "a rehearsal allows nothing in live trading"
 
 
-def stopped(kafka: Kafka) -> str:
-    with KafkaLog(kafka).watcher(FOLLOWED) as watcher:
-        return watcher.overview.books["alpha"].stopped
-
-
-def test_a_restart_with_a_changed_file_waits_for_trust_and_loses_nothing(
+def test_a_restart_with_a_changed_file_needs_no_trust_in_the_old_one_and_loses_nothing(
     kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in settings_of(kafka).items():
@@ -92,12 +87,9 @@ def test_a_restart_with_a_changed_file_waits_for_trust_and_loses_nothing(
         shutil.rmtree(trust_folder())
         new = write_book(tmp_path, "FLAT")
         session.start("live", "--worker", "a")
-        session.wait_for("the desk asks for trust", lambda: f"{old.code[0]} is not trusted" in stopped(kafka))
-        assert "is not trusted" in quorum("books", "rename", "alpha", "beta").err, "its cash is unknown"
-        fetched = Path(quorum("books", "show", "alpha", "--code", tmp_path).out.strip())
-        assert quorum("strategy", "trust", fetched).code == 0
         session.wait_for("the new rule sells", lambda: not holds_after_a_bar())
-        session.wait_for("the book runs again", lambda: not stopped(kafka))
+        fetched = Path(quorum("books", "show", "alpha", "--code", tmp_path).out.strip())
+        assert not is_trusted(old.code[0])
         seq = present_state(KafkaLog(kafka), "alpha").seq
         session.wait_for("the desk reports its progress", lambda: session.processed_seq(new) >= seq)
         export(KafkaLog(kafka), "alpha", tmp_path / "run")

@@ -54,12 +54,23 @@ BUGS = {
     "progress-before-delivery": Bug(
         "desk", 11, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
     ),
-    "misses-gap": Bug("desk", 0, "streams.desk.worker", "has_new_trust or self._has_gaps(by_book)", "has_new_trust"),
+    "misses-gap": Bug("desk", 0, "streams.desk.worker", "self._has_gaps(by_book)", "False"),
     "snapshot-ahead-of-state": Bug(
         "desk", 21, "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+    ),
+    "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
+    "forgets-unsent-targets": Bug(
+        "strategy",
+        0,
+        "strategies.host.follower",
+        "self.host.snapshot(), self._state)",
+        "self.host.snapshot(), _State())",
+    ),
+    "strategy-state-ahead": Bug(
+        "strategy", 0, "streams.strategy.worker", "to.save(saved, self.position)", "to.save(saved, self.position + 9)"
     ),
     "commits-past-open-request": Bug(
         "gateway", 7, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"

@@ -30,6 +30,7 @@ from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderReque
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ExecutorReported, ProcessingFailed
 from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.events.targets import StrategyFailed
 from quorum.schemas.events.verdicts import ModelCallStarted
 from quorum.schemas.topics import (
     BOOKS,
@@ -49,6 +50,7 @@ from quorum.schemas.topics import (
     identity,
 )
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.strategies.host.follower import Follower
 from quorum.strategies.runtime import live
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka import wire
@@ -109,7 +111,8 @@ class BookChecks:
 
     def __init__(self, book: Book, topics: Topics, plan: Plan) -> None:
         self.book, self._topics, self._plan = book, topics, plan
-        self._running, self._paper = RunningBook(book.name, runtime=live(book.code)), PaperBook(book.name, is_live=True)
+        self._running, self._paper = RunningBook(book.name), PaperBook(book.name, is_live=True)
+        self._follower = Follower(book.name, load=live(book.code))
         self.entries: list[Event] = []
         self.log: list[Event] = []
         """Each entry, followed by the events that it leads to."""
@@ -137,7 +140,8 @@ class BookChecks:
             yield "stuck", f"no desk has processed entry {done + 1} of {name}"
 
     def _apply(self, entry: Event) -> None:
-        derived = list(self._running.process([entry]))
+        derived = self._running.process(entry)
+        self._follow(entry)
         self.entries.append(entry)
         self.log += [entry, *derived]
         self._paper.add_entry(0, entry)
@@ -145,6 +149,18 @@ class BookChecks:
             self._derived[TOPIC_OF[type(event)]].append(encode(event))
             if TOPIC_OF[type(event)] == BOOKS:
                 self._paper.add_decision(0, event)
+
+    def _follow(self, entry: Event) -> None:
+        """Check that the journal's targets are those of a strategy that was never interrupted."""
+        self._follower.feed([entry])
+        for each in entry, *self._follower.answers(entry.observed_at):
+            if isinstance(each, StrategyFailed):
+                raise ViolationError("diverged", f"the strategy of {self.book.name} has failed: {each.error}")
+
+    def strategy(self) -> Missing:
+        """Check that the strategy has answered the last bar."""
+        if (desk := self._running.desk) and desk.answers.saw < desk.answers.bar_seq:
+            yield "stuck", f"no strategy has answered entry {desk.answers.bar_seq} of {self.book.name}"
 
     def inputs(self) -> Missing:
         """Check that the journal has each input once, unless a refusal is justified."""

@@ -37,8 +37,10 @@ ELECTED = (
     "paper-accounts",
     "verdicts",
     "books",
+    "targets",
+    "strategy-states",
 )
-MAX_MACHINES = 9
+MAX_MACHINES = 10
 SLOW_STEPS = 0.4
 """In a slow start, the share of points at which a thread waits when it first gets there."""
 SLOW_STEP_S = 2

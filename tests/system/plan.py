@@ -58,7 +58,7 @@ class Plan:
     archived: tuple[str, ...]
     segment_s: float
     snapshot_s: int
-    """Time between the snapshots of desks and paper executors."""
+    """Time between the snapshots of desks, strategies and paper executors."""
     faults: tuple[str, ...]
     fault_every_s: float
     error_rate: float
@@ -91,7 +91,7 @@ def plan_of(seed: int, *, ladders: bool = False) -> Plan:
     books = tuple(_with_real_markets(Random(f"markets {seed} {book.name}"), book) for book in books)
     if ladders:
         books = tuple(with_rule(book, Random(f"rule {seed}"), 0.1) for book in books)
-    topics = ["ticks", "journal", "orders", "fills", "paper-fills", "progress", "snapshots", "dead-letters"]
+    topics = ["ticks", "journal", "orders", "fills", "paper-fills", "progress", "snapshots", "targets", "dead-letters"]
     archived = tuple(rng.sample(topics, 2)) if rng.random() < 0.4 else ()
     roles = [role for role in ROLES if role != "gateway" or any(book.asked for book in books)]
     everything = (*roles, *["archiver"] * bool(archived))
@@ -102,6 +102,7 @@ def plan_of(seed: int, *, ladders: bool = False) -> Plan:
     ]
     handovers = Random(f"handovers {seed}")
     aimed = [fault for fault, share in OF_HANDOVERS.items() if handovers.random() < share]
+    aimed += ["strategy errors"] * (any(book.code for book in books) and handovers.random() < 0.5)
     return Plan(
         books=books,
         workers=workers,

@@ -25,6 +25,7 @@ from quorum.schemas.topics import (
     PAPER_FILLS,
     REQUESTS,
     SNAPSHOTS,
+    STRATEGY_STATES,
     VERDICTS,
     identity,
 )
@@ -66,7 +67,7 @@ def _check_positions(book: Book, topics: Topics) -> None:
 def _check_snapshots(book: Book, topics: Topics) -> None:
     """Check that each saved state resumes no later than at its next entry."""
     offsets = {entry.seq: _offset(message) for message, entry in topics.of(book, JOURNAL)}
-    for message, saved in topics.of(book, SNAPSHOTS) + topics.of(book, ACCOUNTS):
+    for message, saved in topics.of(book, SNAPSHOTS) + topics.of(book, STRATEGY_STATES) + topics.of(book, ACCOUNTS):
         if int(header_of(message, OFFSET) or b"") > offsets.get(saved.seq + 1, NEVER):
             raise ViolationError("unsafe", f"a snapshot of {saved.key} skips entry {saved.seq + 1}")
 

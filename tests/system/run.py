@@ -18,10 +18,12 @@ from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, VERDICTS
+from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, TARGETS, VERDICTS
 from quorum.streams.live import DeskPart
 from quorum.streams.monitoring.logs import extra_fields
 from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.strategy.app import StrategyPart
+from quorum.streams.strategy.process import FollowerProcess
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults
 from tests.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
@@ -33,7 +35,7 @@ from tests.system.plan import MARKET, Plan, plan_of
 from tests.system.recovery import check_recovery
 from tests.system.seams import simulated
 from tests.system.store import MemoryStore
-from tests.system.workers import DeskLoop, Machine
+from tests.system.workers import DeskLoop, Machine, StrategyLoop, StrategyProcess
 
 COMMAND = ".venv/bin/python -m benchmarks.simulation"
 SETTLE_S = 400
@@ -42,6 +44,7 @@ LAST_INPUT_S = 20
 """How long a late input may follow the last step of the market."""
 COUNTED_EVENTS = """
     OrderRequested OrderFilled OrderRejected OrderCanceled BacklogFound VerdictGiven VerdictFailed ActionApplied
+    TargetsStated
 """.split()
 
 
@@ -75,6 +78,8 @@ class Simulation:
     def run(self) -> Outcome:
         stand_ins = {
             DeskPart: partial(DeskLoop, self.broker),
+            StrategyPart: partial(StrategyLoop, self.broker),
+            FollowerProcess: partial(StrategyProcess, self.kernel, self._errors),
             PaperExecutor: partial(PaperExecutor, snapshot_every_s=self.plan.snapshot_s),
             is_trusted: lambda _: True,
             may_run_live: lambda _: True,
@@ -82,7 +87,8 @@ class Simulation:
         }
         failure = ""
         snapshots = patch("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
-        with simulated(self.broker, stand_ins), snapshots, _logged(self.kernel), _uncollected():
+        states = patch("quorum.streams.strategy.worker.SAVE_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
+        with simulated(self.broker, stand_ins), snapshots, states, _logged(self.kernel), _uncollected():
             try:
                 self.kernel.run(self._main)
             except ViolationError as error:
@@ -146,6 +152,7 @@ class Simulation:
         for checks in self._books:
             yield from checks.journal()
             yield from checks.inputs()
+            yield from checks.strategy()
             yield from checks.audit()
             yield from checks.orders()
             yield from checks.venue(self._venue.engine) if checks.book.accounts else checks.paper()
@@ -167,7 +174,7 @@ class Simulation:
             counts.update({f"event: {name}": names[name] for name in COUNTED_EVENTS})
             counts["order held for the open"] += sum(bool(getattr(each, "place_from", 0)) for each in checks.log)
             counts["fill in a book with several currencies"] += names["OrderFilled"] * bool(checks.book.conversions)
-            for topic in (ORDERS, VERDICTS):
+            for topic in (ORDERS, VERDICTS, TARGETS):
                 events = self._topics.events(checks.book, topic)
                 counts[f"repeat on topic {topic}"] += len(events) - len({event.id for event in events})
         counts["trade at the venue"] = len(self._venue.engine.fills)

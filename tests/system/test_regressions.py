@@ -35,7 +35,7 @@ BOOK = next(
     book for seed in count() for book in plan_of(seed).books if book.accounts and not book.asked and not book.calendars
 )
 PARTITION = partition_of(BOOK.name)
-WORKERS = (("sequencer",), ("desk",), ("venue",))
+WORKERS = (("sequencer",), ("desk",), ("strategy",), ("venue",))
 CALM = replace(
     plan_of(0),
     books=(BOOK,),

@@ -48,6 +48,7 @@ from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.paper.rebuild import REBUILT
+from quorum.streams.strategy.app import StrategyAgent
 from quorum.streams.supervision import Part, Turns, until_stopped
 from tests.executor.world import ACCOUNT
 from tests.system import threads
@@ -71,17 +72,19 @@ BOOK: Book = msgspec.structs.replace(
 N = partition_of(BOOK.name)
 
 
-class Desk(Part):
-    """Reads the journal from its start, as a desk does whose group has lost its offsets."""
+class FromStart(Part):
+    """Reads the journal from its start, as an agent does whose group has lost its offsets."""
+
+    def __init__(self, agent: DeskAgent | StrategyAgent) -> None:
+        self._agent = agent
 
     def turns(self) -> Turns:
-        desk = DeskAgent(KAFKA)
         with Reader(KAFKA, {(JOURNAL, N): 0}) as reader, until_stopped():
             while True:
                 yield 0
                 if records := reader.poll(0.5):
-                    desk.process(N, [*map(JournalRecord.of, records)])
-        desk.save()
+                    self._agent.process(N, [*map(JournalRecord.of, records)])
+        self._agent.save()
 
 
 class Stage:
@@ -128,7 +131,8 @@ class Stage:
     def deciding(self) -> Iterator[None]:
         registry = Registry(KafkaLog(KAFKA))
         registry.load()
-        with self.running(registry, Sequencer(KAFKA, N, registry), Desk()):
+        agents = FromStart(DeskAgent(KAFKA)), FromStart(StrategyAgent(KAFKA))
+        with self.running(registry, Sequencer(KAFKA, N, registry), *agents):
             yield
 
     def cut(self, topic: str, end: int) -> None:
@@ -166,9 +170,9 @@ def check_agreement(executor: PaperExecutor) -> Decimal:
     assert not any(isinstance(each, DifferenceFound) for each in answers)
     assert set(Counter(each.id for each in answers).values()) == {1}
     exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
-    assert filled(answers) == desk.view.portfolio.positions[0].quantity == exchange.held[0].quantity
-    assert desk.view.portfolio.cash == BOOK.cash - exchange.net_outflow
-    assert desk.view.orders.working.keys() == exchange.held[0].orders.keys()
+    assert filled(answers) == desk.listed[0].position.quantity == exchange.held[0].quantity
+    assert desk.accounts.cash == BOOK.cash - exchange.net_outflow
+    assert {*desk.listed[0].orders.working, *desk.listed[0].orders.protective} == exchange.held[0].orders.keys()
     ended = {each.order for each in answers if isinstance(each, OrderAnswer) and ends_order(each)}
     assert {each.id for each in events(ORDERS) if isinstance(each, OrderRequested)} - ended == {
         *exchange.held[0].orders
@@ -181,9 +185,9 @@ def booked(executor: PaperExecutor) -> Decimal:
     desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
-    assert desk.view.portfolio.positions[0].quantity == exchange.held[0].quantity
-    assert desk.view.portfolio.cash == BOOK.cash - exchange.net_outflow
-    assert desk.view.orders.working.keys() == exchange.held[0].orders.keys()
+    assert desk.listed[0].position.quantity == exchange.held[0].quantity
+    assert desk.accounts.cash == BOOK.cash - exchange.net_outflow
+    assert {*desk.listed[0].orders.working, *desk.listed[0].orders.protective} == exchange.held[0].orders.keys()
     return exchange.held[0].quantity
 
 

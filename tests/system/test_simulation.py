@@ -29,6 +29,7 @@ def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> N
     for state in (
         "fault: kill",
         "zombie",
+        "TargetsStated",
         "ActionApplied",
         "held for the open",
         "several currencies",

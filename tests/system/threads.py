@@ -73,6 +73,9 @@ class Event(_Watched):
         self._is_set = True
         self._changed()
 
+    def clear(self) -> None:
+        self._is_set = False
+
     def wait(self, timeout: float | None = None) -> bool:
         if timeout is None:
             return self._kernel.wait(self.is_set)

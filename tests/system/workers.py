@@ -1,18 +1,22 @@
-"""The worker processes, their supervisor, and a stand-in for Faust's loop."""
+"""The worker processes, their supervisor, and stand-ins for Faust's loop and a strategy's process."""
 
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
-from typing import Any, cast
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from typing import Any, Generic, TypeVar, cast
 
 from confluent_kafka import KafkaException, Message, TopicPartition
+from faust.types import TP
 
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.venues.protocol import Venue
+from quorum.schemas import base
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
 from quorum.schemas.topics import JOURNAL
+from quorum.strategies.host.follower import Follower
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
@@ -24,12 +28,16 @@ from quorum.streams.lake.archiver import Archiver
 from quorum.streams.live import ROLES, Worker
 from quorum.streams.monitoring.health import Health
 from quorum.streams.shutdown import END_S
+from quorum.streams.strategy.app import StrategyAgent
+from quorum.streams.strategy.process import ProcessLostError
 from tests.system.kafka.broker import Broker
 from tests.system.kafka.consumer import Consumer
 from tests.system.kernel import Kernel, Process, Task
+from tests.system.outside import Errors
 from tests.system.plan import VENUE, Plan
 from tests.system.threads import Event, Time
 
+A = TypeVar("A", DeskAgent, StrategyAgent)
 KAFKA = Kafka(bootstrap="simulated")
 COMMIT_EVERY_S, MAX_RECORDS = 1.0, 50
 """As in `streams.desk.app.make_app`."""
@@ -102,27 +110,21 @@ class Machine:
         kernel.kill(kernel.alive())
 
 
-class DeskLoop:
-    """Stands in for `streams.live.DeskPart`: Faust needs a real event loop and real sockets.
+class FaustLoop(Generic[A]):
+    """Stands in for a `FaustPart`: Faust needs a real event loop and real sockets.
 
-    Like Faust, it passes each partition's fetch to the real `DeskAgent`, commits once a second, goes back to the
+    Like Faust, it passes each partition's fetch to the real agent, commits once a second, goes back to the
     committed offsets after every rebalance, and ends if the agent raises.
     """
 
-    def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
-        self._kernel, self._agent = broker.kernel, DeskAgent(kafka, (), clock)
-        self._consumer = Consumer(broker, kafka.member("desk", name, "earliest"))
+    def __init__(self, broker: Broker, agent: A, member: dict[str, Any]) -> None:
+        self._kernel = broker.kernel
+        self._agent: A = agent
+        self._consumer = Consumer(broker, member)
         self._assigned: list[int] = []
         self._processed: dict[int, int] = {}
+        self._newest: dict[int, int] = {}
         self._crash = ""
-
-    def next_offsets(self) -> dict[int, int | None]:
-        desks = self._agent.partitions
-        return {n: desks[n].offset if n in desks else None for n in self._assigned}
-
-    def restart(self, reason: str) -> None:
-        if self._agent.is_idle:
-            self._crash = reason
 
     def run(self, stopping: threading.Event) -> None:
         consumer, commit_at = self._consumer, 0
@@ -146,9 +148,8 @@ class DeskLoop:
             if (error := message.error()) is not None:
                 raise KafkaException(error)
             partition, offset = cast("int", message.partition()), cast("int", message.offset())
-            desk = self._agent.partitions.get(partition)
-            if desk is not None and offset < (desk.offset or 0):
-                self._kernel.counts["journal record redelivered"] += 1
+            self._kernel.counts["journal record redelivered"] += offset <= self._newest.get(partition, -1)
+            self._newest[partition] = max(offset, self._newest.get(partition, -1))
             fetched.setdefault(partition, []).append(JournalRecord.of(message))
         for partition, records in fetched.items():
             self._agent.process(partition, records)
@@ -163,3 +164,54 @@ class DeskLoop:
     def _rewind(self, assigned: list[int]) -> None:
         self._assigned, self._processed = assigned, {}
         self._consumer.assign([TopicPartition(JOURNAL, n) for n in assigned])
+
+
+class DeskLoop(FaustLoop[DeskAgent]):
+    def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
+        super().__init__(broker, DeskAgent(kafka, (), clock), kafka.member("desk", name, "earliest"))
+
+    def next_offsets(self) -> dict[int, int | None]:
+        desks = self._agent.partitions
+        return {n: desks[n].offset if n in desks else None for n in self._assigned}
+
+    def restart(self, reason: str) -> None:
+        if self._agent.is_idle:
+            self._crash = reason
+
+
+class StrategyLoop(FaustLoop[StrategyAgent]):
+    def __init__(self, broker: Broker, kafka: Kafka, name: str, clock: Callable[[], int]) -> None:
+        super().__init__(broker, StrategyAgent(kafka, clock), kafka.member("strategy", name, "earliest"))
+
+    def run(self, stopping: threading.Event) -> None:
+        with closing(self._agent):
+            super().run(stopping)
+
+    def _rewind(self, assigned: list[int]) -> None:
+        super()._rewind(assigned)
+        with suppress(StopIteration):  # the coroutine awaits nothing
+            self._agent.on_assigned(None, {TP(JOURNAL, n) for n in assigned}).send(None)
+
+
+class StrategyProcess(Follower):
+    """Stands in for the child process of a user's strategy. It may be slow, and may die before it answers."""
+
+    code = ""
+
+    def __init__(self, kernel: Kernel, errors: Errors, name: str, _banned: Mapping[str, str]) -> None:
+        super().__init__(name)
+        self._kernel, self._errors, self._is_killed = kernel, errors, False
+
+    def answers(self, now: int) -> list[base.Event]:
+        self._kernel.point("strategy call")
+        symptom = self._errors.draw("strategy errors", "strategy is slow", "strategy process dies")
+        if symptom == "strategy is slow":
+            self._kernel.sleep(self._kernel.rng.uniform(0.1, 5))
+        if self._is_killed or symptom == "strategy process dies":
+            raise ProcessLostError("was killed")
+        return super().answers(now)
+
+    def kill(self) -> None:
+        self._is_killed = True
+
+    close = kill

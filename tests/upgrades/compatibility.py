@@ -18,12 +18,15 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import JournalProcessed, StateSaved
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS
+from quorum.schemas.events.targets import StrategyFailed
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.strategies.host.follower import Follower
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.paper.account import PaperBook
+from quorum.streams.strategy.worker import HostedBook
 from tests.upgrades.recordings import Recording
 
 E = TypeVar("E", bound=Event)
@@ -47,6 +50,7 @@ def incompatibilities(recording: Recording) -> Iterator[str]:
         except QuorumError as error:
             yield f"{book}: the audit fails: {error}"
         yield from _desk(book, events)
+        yield from _strategy(book, events)
         yield from _paper_account(book, _of(book, events[ACCOUNTS], StateSaved))
 
 
@@ -78,6 +82,19 @@ def _desk(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
         host.feed(journal)
         if host.failure or host.processed().id != last.id:
             yield f"{where} leads to other events than the release emitted: {host.failure}"
+
+
+def _strategy(book: str, events: Mapping[str, list[Event]]) -> Iterator[str]:
+    """Continue from every state: the strategy must arrive at the targets that the journal has."""
+    journal = _of(book, events[JOURNAL], Event)
+    for saved in _of(book, events[STRATEGY_STATES], StateSaved):
+        follower, where = Follower(book), f"{book}: the strategy's state at entry {saved.seq}"
+        if not HostedBook(book, follower).restore(saved):
+            yield f"{where} cannot be read"
+            continue
+        follower.feed(journal)
+        for failure in _of(book, follower.answers(journal[-1].observed_at), StrategyFailed):
+            yield f"{where} fails: {failure.error}"
 
 
 def _paper_account(book: str, snapshots: Sequence[StateSaved]) -> Iterator[str]:

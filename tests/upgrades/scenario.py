@@ -84,7 +84,7 @@ class Producer(confluent_kafka.Producer):
 time.time_ns, time.time, confluent_kafka.Producer = shifted, lambda: shifted() / 1e9, Producer
 """
 """Code that moves a worker's clock by a number of ns, for the timestamps of its records too."""
-GROUPS = {"desk": "journal", "gateway": "verdict-requests"}
+GROUPS = {"desk": "journal", "strategy": "journal", "gateway": "verdict-requests"}
 E = TypeVar("E", bound=Event)
 
 
@@ -213,7 +213,7 @@ def open_positions(session: Upgrade) -> None:
     session.stop(live)
 
     without_gateway = [
-        session.start("ops", "worker", role, "--worker", "a") for role in ("sequencer", "desk", "executor")
+        session.start("ops", "worker", role, "--worker", "a") for role in ("sequencer", "desk", "strategy", "executor")
     ]
     session.wait_for_clocks(*session.running)
     session.send_events([news(1, "Solana gains as more developers join the network", key="SOL")])

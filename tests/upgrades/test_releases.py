@@ -41,7 +41,7 @@ PLANTED = {
         "strategies/library/donchian_breakout.py",
         "    return last\n",
         "    return last  # a comment changes its digest\n",
-        "paused: the desk's snapshot",
+        "paused: the strategy's state",
     ),
 }
 CHECK = """

@@ -1,0 +1,41 @@
+"""Runs a book's strategy and risk file in a rehearsal, beside a replica of its desk.
+
+A live host answers every bar, and its answers take time. This one answers as a replay's does, so the logs are equal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorum.agents.settings import started
+from quorum.agents.step import step
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.strategy import Journal
+
+
+class RehearsalStrategy:
+    """Follows the entries that the sequencer writes. Whatever the book's code raises is passed on."""
+
+    def __init__(self, book: Book) -> None:
+        """Load the book's files. Raises BookError if one does not fit the book."""
+        self.desk = started(book)
+        self.host = Host(self.desk)
+        self.closed: Closed = []
+        """The bars of the present moment, which the strategy has yet to see."""
+
+    def follow(self, entry: Event) -> Iterable[Event]:
+        """Take the next entry, and return the risk file's answers."""
+        events = step(self.desk, entry)
+        if type(entry) not in MARKET_EVENTS:
+            return self.host.follow(entry, events)
+        self.closed += [(self.desk.holdings[entry.key], bar) for bar in self.desk.closed]
+        return ()
+
+    def answer(self, now: int, journal: Journal) -> None:
+        """End a moment, and pass the strategy's targets to `journal`."""
+        closed, self.closed = self.closed, []
+        self.host.answer(closed, now, journal)

@@ -95,11 +95,15 @@ def step(desk: Desk, event: Event) -> list[Event]:
             if desk.due > desk.now:
                 desk.due = next_deadline(desk)
     except Exception as error:
-        problem = f"{type(error).__name__}: {error}"
-        raise StoppedError("desk", f"{type(event).__name__} {event.id}", event.seq, problem) from error
+        raise stopped(event, error) from error
     finally:
         setcontext(hosts_context)
     return desk.events
+
+
+def stopped(entry: Event, error: Exception) -> StoppedError:
+    """Return the error that stops a book whose desk has failed on a journal entry."""
+    return StoppedError("desk", f"{type(entry).__name__} {entry.id}", entry.seq, f"{type(error).__name__}: {error}")
 
 
 def begin(desk: Desk, entry: Event) -> None:
@@ -244,6 +248,8 @@ def move_stop(desk: Desk, holding: Holding) -> None:
     if trade is None or trade.ended_by or trade.side != holding.goal.side:
         return
     stop = levels.wanted_stop(desk, holding, trade)
+    if stop is None and (holding.goal.adds or holding.goal.trims):
+        levels.point_out_waiting_stop(desk, holding, trade)
     if stop == trade.stop:
         return
     if levels.tightest(trade.side, trade.stop, stop) == stop or reviews.allows_wider_stop(desk, holding, trade, stop):

@@ -20,7 +20,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.skipping import horizon, skip
 from quorum.agents.state.trading import Candle
-from quorum.agents.step import see, step
+from quorum.agents.step import see, step, stopped
 from quorum.archive.reader.event_reader import RANKS
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
@@ -99,6 +99,8 @@ class Engine:
         self._watched: dict[int, tuple[int, float, float]] = {}
         """By instrument: the time, and the prices below and above, from which a row may affect an order."""
         self._horizon = self._ends_at = NEVER
+        self._market_rank = MARKET_RANK
+        """That of the rows being replayed. A replay of a live session follows its journal's order."""
 
     @property
     def seq(self) -> int:
@@ -167,7 +169,7 @@ class Engine:
                 self._answer(desk.now)
             if observed_at >= self._due or observed_at > desk.due:
                 exchange.absorb(frame, lo, lo := i)
-                self._run_until(observed_at, MARKET_RANK)
+                self._run_until(observed_at, self._market_rank)
             if self.stop:
                 hi = i
                 break
@@ -177,11 +179,14 @@ class Engine:
                 exchange.absorb(frame, lo, i)
                 lo = i + 1
                 self._push(exchange.on_row(frame, i))
-                while self._pending and self._pending[0] < (observed_at, MARKET_RANK):
+                while self._pending and self._pending[0] < (observed_at, self._market_rank):
                     self._apply_pending()
             self.rows += 1
-            for bar in see(desk, row):
-                self._closed.append((desk.listed[k], bar))
+            try:
+                for bar in see(desk, row):
+                    self._closed.append((desk.listed[k], bar))
+            except Exception as error:
+                raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error
         exchange.absorb(frame, lo, hi)
 
     def _watch(self, k: int) -> tuple[int, float, float]:

@@ -44,10 +44,13 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
             resting.append(leg)
         elif leg.size and stated.unit == "weight":
             _hold_weight(desk, holding, leg, abs(leg.size) * stated.scale, equity, stated.tolerance_pct)
+            _keep_entering(holding, old.now)
         elif leg.size:
             _hold_fraction(desk, holding, target, leg, old)
     if resting:
         _rest(desk, holding, resting, old)
+    if holding.trade and holding.trade.rolled and holding.goal.most:  # to keep it, the roll must still enter
+        holding.goal.now = holding.goal.now or old.now
     if holding.trade and holding.trade.managed and holding.goal.most < old.most:
         holding.trade.managed.exit_kind = None
     size_entries(desk, holding, equity)
@@ -133,6 +136,14 @@ def _hold_weight(desk: Desk, holding: Holding, leg: Leg, weight: float, equity: 
     elif wanted < held:
         goal.most = goal.now.quantity = held - gap if wanted else ZERO
         goal.now.is_firm = True
+
+
+def _keep_entering(holding: Holding, before: SizedLeg | None) -> None:
+    """Let a weight that is stated again keep its working entry. A higher price alone must not cancel that."""
+    leg = holding.goal.now
+    is_repeated = leg and before and not leg.is_firm and (leg.key, leg.levels) == (before.key, before.levels)
+    if is_repeated and any(x.terms.role == "entry" and not x.is_canceling for x in holding.orders.working.values()):
+        holding.goal.now = before
 
 
 def size_late_reduction(desk: Desk, holding: Holding) -> None:

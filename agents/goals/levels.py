@@ -6,6 +6,7 @@ from decimal import Decimal
 
 from quorum.agents.common.levels import MIN_DISTANCE, on_side
 from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
+from quorum.agents.common.rejections import STOP_WAITS
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_SHORTER_BARS
@@ -187,3 +188,12 @@ def watch_gain(holding: Holding, side: int, price: float) -> None:
         holding.quiet_to = min(holding.quiet_to, price)
     else:
         holding.quiet_from = max(holding.quiet_from, price)
+
+
+def point_out_waiting_stop(desk: Desk, holding: Holding, trade: Trade) -> None:
+    """Alert once if a position's only stop is that of a leg which is not reached. It may have been meant for now."""
+    goal, signal = holding.goal, holding.lead.signal
+    waiting = (leg.levels for leg in (*goal.adds, *goal.trims) if leg.levels and leg.size and leg.side == trade.side)
+    if not signal.was_told_of_stop and any(each.stop or each.stop_pct for each in waiting):
+        signal.was_told_of_stop, advice = True, "to have one now, also return Want(side * fraction, stop=...)"
+        desk.alert("info", f"A position in {holding.name} {STOP_WAITS}; {advice}", holding.name)

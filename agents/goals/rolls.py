@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+from math import inf
+
 from quorum.agents.breakers import timetable
+from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import restating
+from quorum.agents.goals.progress import give_up
+from quorum.agents.state.trading import Trade
+from quorum.schemas.base import NS_PER_MIN
 
 
 def roll(desk: Desk, future: Holding) -> None:
@@ -18,3 +24,23 @@ def roll(desk: Desk, future: Holding) -> None:
         desk.touch(successor)
     else:
         restating.begin_roll(future)
+
+
+def end_if_over(desk: Desk, holding: Holding, trade: Trade) -> None:
+    """End a trade that reaches its time limit, stop or take-profit between two contracts, where no order watches it."""
+    if minutes := desk.book.exits.max_hold_min:
+        if (due := holding.clock.after(trade.opened_at, minutes * NS_PER_MIN)) <= desk.now:
+            give_up(desk, holding, trade.side, "time limit")
+            return
+        desk.wake(due, holding)
+    before, market, side = desk.predecessors.get(holding.name), holding.market, trade.side
+    if before and not holding.reach(side):
+        holding.quiet_from = inf
+    if not (before and market.row) or holding.reach(side) or market.priced_at <= before.instrument.closes_at:
+        return
+    kind, _, _, _, _, values, _, _ = market.row
+    prices = [side * price for price in (values[:4] if kind == BAR else (market.price,))]
+    if trade.stop and min(prices) <= side * float(trade.stop):
+        give_up(desk, holding, side, "stop")
+    elif trade.take_profit and max(prices) >= side * float(trade.take_profit):
+        give_up(desk, holding, side, "take-profit")

@@ -10,7 +10,7 @@ from __future__ import annotations
 from decimal import Decimal
 
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.rejections import VETOED
+from quorum.agents.common.rejections import DAY_IS_ENDING, VETOED
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import protection_of
@@ -61,6 +61,12 @@ def _being_stopped(holding: Holding) -> Decimal:
     return sum((lot.held for entry, lot in lots.items() if entry in stopped), ZERO)
 
 
+def _exits_ahead_of_fills(holding: Holding) -> dict[Terms, Decimal]:
+    """Return exits for the entries at the market. A daily bar shows their fills only when it is too late to leave."""
+    orders = (x for x in holding.orders.working.values() if not x.is_canceling)
+    return {Terms("exit", -x.terms.side): x.open for x in orders if x.terms == Terms("entry", x.terms.side)}
+
+
 def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
     """Cancel the exits that are not wanted, and return those to place now.
 
@@ -69,6 +75,8 @@ def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
     missing, position = wanted_exits(desk, holding), holding.position.quantity
     if not (missing or holding.orders.working):
         return missing
+    if not position and DAY_IS_ENDING in holding.constraints and (holding.reach(1) or holding.reach(-1)):
+        return _exits_ahead_of_fills(holding)
     at_market = Terms("exit", -1 if position > ZERO else 1)
     closes_all, is_canceling = missing.get(at_market) == abs(position), False
     for order in holding.orders.working.values():
@@ -138,7 +146,7 @@ def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
     if not (missing or orders.working):
         return missing
     for order in unwanted:
-        cancel(desk, holding, order, NOT_WANTED)
+        cancel(desk, holding, order, desk.constrained(holding, "close") or NOT_WANTED)
     barred = desk.constrained(holding, "stop", "close")
     if orders.backoffs and is_backing_off(desk, holding, "stop"):
         barred = "the venue refuses stops"

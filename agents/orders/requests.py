@@ -5,6 +5,7 @@ from __future__ import annotations
 from quorum.agents.common.money import level_on_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequested, OrderRole
 
@@ -26,6 +27,7 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         trigger_price=approval.trigger_price,
         max_notional=approval.max_notional,
         place_from=_next_open(desk, holding),
+        on_news=_may_know_more(desk, holding),
         place_by=approval.place_by,
         expires_at=approval.expires_at,
         post_only=desk.book.execution.style == "post_only"
@@ -69,6 +71,7 @@ def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApprov
         limit_price=terms.limit,
         reduce_only=True,
         place_from=_next_open(desk, holding),
+        on_news=_may_know_more(desk, holding),
         exit_kind=approval.exit_kind,
     )
     holding.orders.working[request.id] = Order(
@@ -130,3 +133,16 @@ def _next_open(desk: Desk, holding: Holding) -> int:
     """Return when an instrument's market opens; 0 if it is open."""
     opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
     return opens_at if opens_at > desk.now else 0
+
+
+def _may_know_more(desk: Desk, holding: Holding) -> bool:
+    """Return whether an order may rest on something newer than the last price: news, a person, or another program."""
+    book, now = desk.book, desk.now
+    if holding.goal.request or book.strategy.rule == "external":
+        return True
+    if not desk.texts.tones:
+        return False
+    if book.strategy.code and now - desk.texts.tones[-1].observed_at < min(NS_PER_MIN, now % (desk.bar_s * NS_PER_S)):
+        return True
+    asked_at = desk.voting.questions.news_asked_at.get(holding.lead.name, 0)
+    return now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN

@@ -54,7 +54,7 @@ def judge(desk: Desk, missing: dict[Holding, list[Missing]]) -> Iterator[tuple[H
         holding, entry = request.holding, request.entry
         if (holding, entry.leg.side) in asked:  # the legs above an open question are sized on top of its answer
             continue
-        cut = _awaited(desk, request, shares, reductions) or _cut(room, request, shares)
+        cut = _wait_or_cut(room, request, shares, reductions)
         permitted = permits.obtain(desk, holding, entry, cut) if isinstance(cut, Cut) else cut
         if isinstance(permitted, Cut):
             yield holding, entry, _approve(room, request, permitted, shares)
@@ -75,9 +75,10 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
     """Size an instrument's entries at the present prices, and yield those that pass the checks."""
     desk, earlier, holding.wait = room.desk, holding.wait, None
     denial, routes, recalled = checks.halted(desk, holding), entries[0].routes, list[Checked]()
+    first_side = entries[0].leg.side
     if desk.keeps_trades and _is_new_signal(holding, entries[0]):
         # First, or a signal would get a second chance behind a reason that passes with time.
-        denial = recall.judge(desk, holding, entries[0].leg.side, recalled) or denial
+        denial = recall.judge(desk, holding, first_side, recalled) or denial
     if not denial and (not holding.goal.sized_at or holding.goal.sized_at < desk.priced_seq):
         denial = size_entries(desk, holding, room.equity)
         entries = reconcile_entries(desk, holding)
@@ -88,14 +89,17 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
         return
     refused_sides = []
     for entry in entries:
-        side, passed, entry.routes = entry.terms.side, [*recalled], routes
+        side, entry.routes = entry.terms.side, routes
+        passed = [*recalled] if side == first_side else []
         if side in refused_sides:
             continue
+        is_second_signal = side != first_side and desk.keeps_trades and _is_new_signal(holding, entry)
+        denial = recall.judge(desk, holding, side, passed) if is_second_signal else None
         if is_too_small(holding, entry.quantity, entry.leg.price) and holding.reach(side):
             settle_for(holding, entry.leg, entry.leg.quantity - entry.quantity)
         elif desk.book.execution.rests and entry.leg is holding.goal.now and not styles.price(desk, holding, entry):
             refused_sides.append(side)
-        elif denial := checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, passed):
+        elif denial := denial or checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, passed):
             decisions.reject(desk, holding, entry, denial, earlier)
             refused_sides.append(side)  # the legs above it were sized on top of it
         else:
@@ -131,20 +135,26 @@ def _share(room: Room, requests: list[Request]) -> dict[Limit, Asks]:
     return room.shares(asks, exposures)
 
 
-def _awaited(
-    desk: Desk, request: Request, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
-) -> Denial | None:
-    """Return a denial if an entry lacks room that another instrument is about to free.
+def _wait_or_cut(
+    room: Room, request: Request, shares: dict[Limit, Asks], reductions: dict[Limit, list[tuple[int, str]]]
+) -> Cut | Denial:
+    """Cut an entry, unless it lacks room that another instrument is about to free.
 
     It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
+    A weight that has waited in vain takes what there is, and the rest later.
     """
-    holding, since = request.holding, (request.earlier and request.earlier.for_exits_since) or desk.now
+    desk, holding, is_overdue = room.desk, request.holding, False
+    since = (request.earlier and request.earlier.for_exits_since) or desk.now
     for limit, granted in shares.items():
         is_eased = any(at <= since and name != holding.name for at, name in reductions[limit])
-        is_short = (holding.name, request.entry.terms.side) in granted
-        if is_eased and is_short and desk.now < decisions.patience_ends(desk, holding, since):
-            return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
-    return None
+        if is_eased and (holding.name, request.entry.terms.side) in granted:
+            is_overdue = desk.now >= decisions.patience_ends(desk, holding, since)
+            if not is_overdue:
+                return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
+    cut = _cut(room, request, shares)
+    if is_overdue and isinstance(cut, Cut) and holding.goal.unit == "weight":
+        cut.is_final = False
+    return cut
 
 
 def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denial:
@@ -178,7 +188,8 @@ def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denia
         return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)))
 
     at_fill = exposure.on(side) + min([most for limit, most, _, _ in bounds if limit.bounds_fill])
-    is_final = not (tightest and tightest.is_passing and holding.goal.unit == "weight")
+    goes_on = holding.goal.unit == "weight" or (holding.trade and holding.trade.rolled)
+    is_final = not (tightest and tightest.is_passing and goes_on)
     return Cut(quantity, exposure.unit, price, at_fill, clamps, bounds, is_final)
 
 

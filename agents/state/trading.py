@@ -238,6 +238,8 @@ class Signal(Struct):
     """Whether that vote has been made a goal."""
     spent_side: int = 0
     """A side that has ended since that vote. Except in mode `advisory`, it waits for the next one."""
+    was_told_of_stop: bool = False
+    """Whether an alert has said that a resting leg's stop begins only with its fill."""
 
 
 class Schedule(Struct):

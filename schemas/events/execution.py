@@ -106,7 +106,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     exit_kind: ExitKind | None = None
     """Set on orders that the rule or the book's `exits` call for. The entry of such a stop or target has filled."""
     on_news: bool = False
-    """Set if news or a manual trade may have caused the order. It may then know more than the last price."""
+    """Set if news, a person or another program may have caused the order. It may know more than the last price."""
 
     @property
     def purpose(self) -> str:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from copy import copy
 from decimal import localcontext
 from typing import NamedTuple
 
@@ -97,7 +98,9 @@ class Inputs:
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
         self.indicators, self.published = Indicators(graph), Published(desk, graph.series)
-        self.moments = Moments(desk, compares=is_portfolio or self.is_aligned)
+        self.moments = Moments(
+            desk, (x for x in desk.listed if self.is_aligned or (is_portfolio and x.instrument.traded))
+        )
         self.shares = [1.0] * len(names)
         """By instrument, how many shares one has become."""
         self._last: list[Candle | None] = [None] * len(names)
@@ -167,7 +170,9 @@ class Inputs:
             if self._follows_members:
                 is_member[k] = holding.instrument.is_member(period.start * NS_PER_S) and not is_delisted(holding)
             is_missing = self.is_aligned and holding not in bars and (was_member or is_member[k])
-            if is_missing and last and last.end <= period.start:
+            if is_missing and (forming := holding.market.forming) and forming.start == period.start:
+                bars[holding] = copy(forming)  # no later tick has closed it yet
+            elif is_missing and last and last.end <= period.start:
                 price = last.close / self.shares[k]
                 bars[holding] = Candle(period.start, period.end, price, price, price, price, 0.0)
         return list(bars.items())

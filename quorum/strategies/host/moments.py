@@ -32,9 +32,9 @@ class Waiting(Struct):
 class Moments:
     """Collects closed bars, and hands them on by period."""
 
-    def __init__(self, desk: Desk, *, compares: bool) -> None:
-        """A strategy that `compares` instruments also waits for the markets that close later on the same date."""
-        self._desk, self._compares = desk, compares
+    def __init__(self, desk: Desk, compared: Iterable[Holding]) -> None:
+        """The `compared` instruments are awaited even if their markets close later, or their feeds are slower."""
+        self._desk, self._compared = desk, set(compared)
         self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
         self.bars: dict[Holding, Candle] = {}
         """Those that wait for the others of their period."""
@@ -82,8 +82,11 @@ class Moments:
             is_expected = missed < MAX_MISSED and holding.market.closed_until < bar.end
             if is_expected and holding not in self.bars and holding.instrument.is_member(bar.start * NS_PER_S):
                 close = _close(holding.calendar, bar)
-                if close == own_close or (self._compares and close > own_close):
-                    yield holding, max(close, now) + grace if grace or close > own_close else now
+                usual = close + holding.market.bar_delay
+                if holding in self._compared and close >= own_close and usual > own_close:
+                    yield holding, max(usual, now) + grace
+                elif close == own_close:
+                    yield holding, max(close, now) + grace if grace else now
 
     def _release(self) -> Closed:
         for holding in self._awaited:

@@ -34,6 +34,8 @@ class Schedule(Struct):
 
     ends_at: int = 0
     periods_left: int = 0
+    newest: int = 0
+    """Start of the newest bar, in s. One that comes after its period was handed on causes no second call."""
     last: dict[str, float] = {}
 
 
@@ -59,18 +61,20 @@ class Portfolio:
         """
         is_member = self._inputs.indicators.is_member
         closed = [each for each in closed if each[0].instrument.traded and is_member[each[0].index]]
-        if not closed:
+        if not closed or closed[0][1].start <= self.schedule.newest:
             return None
+        self.schedule.newest = closed[0][1].start
         self.schedule.periods_left -= self._ends_period(closed)
         if self.schedule.periods_left > 0 or not (members := self._members()):
             return None
-        self.schedule.periods_left = self._every
         arguments = [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
         answer = self.definition.function(self._day(closed, members), *arguments)
         for name, each in self.state.items():
             if type(answer) is tuple and is_record(each) and has_state(answer, each):
                 answer, self.state[name] = answer
-        return None if answer is None else self._targets(self._wants(answer))
+        targets = None if answer is None else self._targets(self._wants(answer))
+        self.schedule.periods_left = self._every  # only now, so that a call that fails is repeated with the next bar
+        return targets
 
     def _ends_period(self, closed: Closed) -> bool:
         """Return whether the last market has closed a period. One whose last bar is missing is noticed a bar late."""
@@ -126,7 +130,9 @@ class Portfolio:
         listed, code = self._desk.listed, self._desk.book.strategy.code
         if hasattr(answer, "items"):
             weights = dict(answer.items())
-            for name in weights:
+            for name, weight in weights.items():
+                if not (isinstance(weight, Want) or hasattr(weight, "__float__")):
+                    raise AnswerError(f"the weight of {name} is a {type(weight).__name__}; return a share of equity")
                 if name not in self._named:
                     examples = ", ".join(self._inputs.symbols[each.index] for each in self._order[:5])
                     raise AnswerError(f"{name!r} does not name one instrument of the book; use names like {examples}")
@@ -135,9 +141,11 @@ class Portfolio:
                 raise AnswerError("an instrument has two weights; remove one")
             return wants
         sees_symbols = code is None or code.sees_symbols or self._inputs.histories  # their order is another
-        if sees_symbols or type(answer) not in (list, tuple) or len(answer) != len(listed):
+        if sees_symbols or type(answer) not in (list, tuple):
             example = f'{{"{self._inputs.symbols[0]}": 0.5}}'
             raise AnswerError(f"the portfolio returned a {type(answer).__name__}; return weights by symbol: {example}")
+        if len(answer) != len(listed):
+            raise AnswerError(f"the portfolio returned {len(answer)} weights for {len(listed)} instruments")
         return dict(zip(listed, map(checked, answer), strict=True))
 
     def _targets(self, wants: dict[Holding, Want]) -> list[Target]:

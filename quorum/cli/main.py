@@ -145,6 +145,13 @@ def _dispatch() -> NoReturn:
         _exit_with_error(_usage_sentence(error), error.exit_code)
     except typer.Abort:
         _exit_with_error("no answer was given, so nothing was done", 1)
+    except Exception as error:
+        from quorum.strategies.host.errors import AnswerError, own_traceback
+
+        if isinstance(error, QuorumError) or not (traceback := own_traceback(error)):
+            raise
+        sys.stderr.write(traceback)
+        sys.exit(AnswerError.exit_code)
 
 
 def _usage_sentence(error: UsageError) -> str:

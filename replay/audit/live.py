@@ -18,19 +18,20 @@ from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.running import RunningBook
 from quorum.connectors.files.size_limits import file_lines
 from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head, difference
-from quorum.replay.audit.targets import AllowedCode
+from quorum.replay.audit.targets import AllowedCode, CheckingFollower
 from quorum.replay.audit.verdicts import trusted_searches
 from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested
-from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from quorum.storage.rundir import RunDir
@@ -107,8 +108,31 @@ class _IncompleteLog(CheckedLog):
 
 def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack) -> Audited:
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
+    audited, run = _audit_orders(run_dir, book, opened), RunDir(run_dir)
+    has_other_release = any(span.software not in (None, this_software()) for span in _spans(run))
     try:
-        return _audit(run_dir, book, code, CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False))
+        _rerun(run, book, code)
+    except DivergedError as error:
+        if not has_other_release:
+            raise
+        doubt = f"the strategy's answers, some of which come from another release ({error})"
+        return replace(audited, trusted=(*audited.trusted, doubt))
+    proven, trusted = (*audited.proven, *code.proven()), (*audited.trusted, *code.trusted())
+    return replace(audited, proven=proven, trusted=trusted, reran=bool(code.rerun))
+
+
+def _rerun(run: RunDir, book: Book, code: AllowedCode) -> None:
+    """Run the code of all of a session's settings on its journal, if that is allowed. Raises DivergedError."""
+    journal = run.root / "log" / f"{JOURNAL}.jsonl"
+    first = None if isinstance(next(read_journal(journal), None), BookChangeRequested) else book
+    books = [book_of(each.settings) for each in run.events("books", BookChanged)]
+    if code.admit(*books, *([first] if first else [])) and code.rerun:
+        CheckingFollower(book.name, first, code).feed(read_journal(journal))
+
+
+def _audit_orders(run_dir: Path, book: Book, opened: ExitStack) -> Audited:
+    try:
+        return _audit(run_dir, book, CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False))
     except DivergedError as first:
         times = array("q")
         for entry in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
@@ -117,7 +141,7 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack) 
                 raise
         log = _IncompleteLog(run_dir / "log", opened, times)
         try:
-            rest = _audit(run_dir, book, code, log)
+            rest = _audit(run_dir, book, log)
         except DivergedError as error:
             raise (error if log.lost else first) from None
         losses = " and ".join(log.losses())
@@ -129,7 +153,7 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack) 
     )
 
 
-def _audit(run_dir: Path, book: Book, code: AllowedCode, log: CheckedLog) -> Audited:
+def _audit(run_dir: Path, book: Book, log: CheckedLog) -> Audited:
     reports = log.set_aside("alerts", _is_report)
     versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"

@@ -42,6 +42,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replay_inputs import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
+from quorum.strategies.host.errors import own_traceback
 from quorum.strategies.host.host import Host
 
 ARCHIVED = frozenset(
@@ -210,7 +211,7 @@ class Repeated:
         try:
             try:
                 self._repeat()
-            except QuorumError:
+            except Exception:
                 self._log.settle()  # events rebuilt before the error may already differ
                 raise
         except LogEndedError:
@@ -222,8 +223,9 @@ class Repeated:
                 self._log.derived(failure_of(self._engine.desk.book.name, error, self._engine.now))
                 self._log.close(self._engine.seq)
             raise
-        except QuorumError:
-            if self._stated is not None or self._log.holds_more():
+        except Exception as error:
+            is_expected = isinstance(error, QuorumError) or own_traceback(error)
+            if not is_expected or self._stated is not None or self._log.holds_more():
                 raise
             ended_early = True  # by the same error that ended the run
         log_sha256 = self._log.close(self._engine.seq)

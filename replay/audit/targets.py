@@ -14,10 +14,11 @@ from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import BookError
-from quorum.schemas.events.targets import EntryChecked, HaltRequested, TargetsStated
+from quorum.schemas.errors import BookError, DivergedError
+from quorum.schemas.events.targets import EntryChecked, HaltRequested, StrategyWarned, TargetsStated
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
+from quorum.strategies.host.follower import Follower
 from quorum.strategies.host.loading import load_file
 from quorum.strategies.library import library
 
@@ -31,18 +32,20 @@ class AllowedCode:
         self._copies = {_digests(code): code for code in (*library().values(), *named)}
         self.rerun: set[str] = set()
         self._not_run: set[str] = set()
+        self._is_external = False
 
-    def admit(self, book: Book) -> bool:
-        """Return whether a book's code is run again. Raises BookError if the user has named other files."""
-        files = [code for code in (book.strategy.code, book.risk.code) if code]
+    def admit(self, *books: Book) -> bool:
+        """Return whether these settings' code is run again. Raises BookError if the user has named other files."""
+        files = [code for book in books for code in (book.strategy.code, book.risk.code) if code]
         missing = [code for code in files if _digests(code) not in self._copies]
         if missing and self._named:
             raise BookError(
                 f"the run used {missing[0]}, not {', '.join(map(str, self._named))}; an audit runs no code from a"
                 " run's folder, so name your copy of that file with --code"
             )
-        used = book.strategy.rule if book.strategy.is_hosted else None, book.risk.code
-        (self._not_run if missing else self.rerun).update(str(each) for each in used if each)
+        used = [*files, *(book.strategy.rule for book in books if book.strategy.is_hosted)]
+        (self._not_run if missing else self.rerun).update(map(str, used))
+        self._is_external = any(book.strategy.rule == "external" for book in books)
         return not missing
 
     def load(self, code: Code) -> Mapping[str, object]:
@@ -56,6 +59,8 @@ class AllowedCode:
 
     def trusted(self) -> Iterator[str]:
         """Yield what is taken on trust because code was not run."""
+        if self._is_external:
+            yield "how the external strategy arrived at its targets"
         if self._not_run:
             names = " and ".join(sorted(self._not_run))
             yield f"the answers of {names}, as journaled; to run that code again, name your copy with --code"
@@ -71,7 +76,7 @@ class JournaledAnswers:
 
     def __init__(self, run: RunDir, desk: Desk) -> None:
         """Open the journal. An outsider's targets are left out, because they come from the archive."""
-        kinds: list[type[Event]] = [TargetsStated] if desk.book.strategy.is_hosted else []
+        kinds: list[type[Event]] = [TargetsStated, StrategyWarned] if desk.book.strategy.is_hosted else []
         kinds += (EntryChecked, HaltRequested) if desk.book.risk.code else ()
         self._desk, self._rest = desk, run.events(JOURNAL, *kinds)
         self._next = next(self._rest, None)
@@ -85,7 +90,7 @@ class JournaledAnswers:
             self.due = NEVER  # another entry of this moment comes first
 
     def follow(self, _entry: Event, _events: Sequence[Event]) -> Iterable[Event]:
-        """Return the risk file's answer, if that is the next entry."""
+        """Return a warning or the risk file's answer, if that is the next entry."""
         answer = None if isinstance(self._next, TargetsStated) else self._take(self._desk.now)
         self.due = self._next_time()
         return [answer] if answer else ()
@@ -107,3 +112,32 @@ class JournaledAnswers:
     def restore(self, data: bytes) -> None:
         """Refuse, like `snapshot`."""
         raise NotImplementedError
+
+
+class CheckingFollower(Follower):
+    """Runs a session's code as its host did. `feed` raises DivergedError at an answer that the code does not give."""
+
+    def __init__(self, name: str, book: Book | None, code: AllowedCode) -> None:
+        """Pass `book` if the journal does not contain its settings."""
+        self._given: set[Event] = set()
+        """The risk file's answers so far. One may reach the journal twice, or after a resume has made it needless."""
+        super().__init__(name, book, code.load)
+
+    def _follow_input(self, desk: Desk, entry: Event, events: Sequence[Event]) -> None:
+        is_answer = isinstance(entry, EntryChecked) or (isinstance(entry, HaltRequested) and not entry.is_failure)
+        if is_answer and _content(entry) not in self._given:
+            raise DivergedError(
+                f"{JOURNAL}.jsonl: the risk file, run again, does not give the answer in entry {entry.seq}"
+            )
+        super()._follow_input(desk, entry, events)
+        self._given.update(_content(each) for each in self._state.owed if not isinstance(each, TargetsStated))
+
+    def _differ(self, _desk: Desk, entry: TargetsStated, instrument: str) -> None:
+        raise DivergedError(
+            f"{JOURNAL}.jsonl: the strategy, run again, states another target for {instrument} than entry {entry.seq}"
+        )
+
+
+def _content(answer: Event) -> Event:
+    """Return an answer without what its way to the journal has added."""
+    return replace(answer, book="", seq=0, occurred_at=0, observed_at=0)

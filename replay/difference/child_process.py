@@ -19,6 +19,7 @@ from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.import_path import safe_variables
 from quorum.schemas.errors import QuorumError
 from quorum.strategies.confined_process import limit
+from quorum.strategies.host.errors import described, own_traceback
 
 T = TypeVar("T")
 MAX_S = 300
@@ -57,8 +58,12 @@ def _result(work: Callable[[], object], limits: dict[int, int]) -> object:
         return work()
     except MemoryError:
         return QuorumError(f"the work needs more than {MAX_MEMORY_BYTES >> 30} GiB of memory; {_INSTEAD}")
-    except (QuorumError, OSError) as error:
-        return QuorumError(str(error))
+    except Exception as error:
+        if own_traceback(error):
+            return QuorumError(" ".join((*getattr(error, "__notes__", ())[:1], described(error))))
+        if isinstance(error, QuorumError | OSError):
+            return QuorumError(str(error))
+        raise
 
 
 if __name__ == "__main__":

@@ -21,8 +21,10 @@ from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPICS
+from quorum.strategies.host.follower import Follower
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake
 from quorum.streams.raw_records import Record
@@ -72,6 +74,7 @@ class Cluster:
         strategy = {"mode": "override", "rule": "ema_cross", "stop_atr": 2.0, "target_atr": 4.0}
         self.book = make_book((BTC, ETH), risk=risk, text=text, strategy=strategy, analysts={"every_min": 1})
         self.host, self.intake = BookHost("book", self.book), Intake([self.book])
+        self.strategy = Follower("book", self.book)
         self.now, self.seq, self.offset = T0, 0, 0
         self.reason = ""
         """Reason of the last refusal; empty before the first."""
@@ -113,15 +116,24 @@ class Cluster:
             elif isinstance(emitted, ConfirmationRequested):
                 self.known["confirmation"] = emitted.id
         assert self.host.failure is None, self.host.failure
+        self.strategy.feed([entry])
+        for answer in self.strategy.answers(self.now):
+            self.process(answer)
 
     def _record(self, random: Random, case: Case) -> bytes:
         """Return a valid record about this book with up to two fields changed, and sometimes damaged bytes."""
         event = random.choice((full, sparse))(case.kind)
         fields: dict[str, Any] = json.decode(encode(event))
-        at_book = case.topic in ("control", "verdicts", "fills", "paper-fills")
+        at_book = case.topic in ("control", "verdicts", "fills", "paper-fills", "targets", "external-targets")
         fields |= {"id": f"{case.topic}-{self.offset}", "observed_at": self.now, "occurred_at": self.now}
-        fields |= {"key": "book" if case.topic == "control" else random.choice((BTC, BTC, ETH, "DOGE"))}
+        fields |= {
+            "key": "book"
+            if case.topic in ("control", "targets", "external-targets")
+            else random.choice((BTC, BTC, ETH, "DOGE"))
+        }
         fields |= {"book": "book"} if at_book else {}
+        if case.kind is TargetsStated:
+            fields |= {"saw": self.seq, "bar_end": self.now, "epoch": 0}
         fields |= {name: known for name, known in self.known.items() if name in fields}
         for _ in range(random.choice((0, 1, 1, 1, 2))):
             name = random.choice(sorted(fields.keys() - {"type"}))

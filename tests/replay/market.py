@@ -8,8 +8,7 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.common.money import CENT
-from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import NO_CODE, Runtime
+from quorum.agents.settings import started
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -31,6 +30,7 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.storage.log import Log
+from quorum.strategies.host.host import Host
 from tests.replay.memorylog import MemoryLog
 
 START = 1_704_067_200 * NS_PER_S  # 2024-01-01
@@ -146,10 +146,11 @@ def _commands(rng: np.random.Generator, minutes: int) -> list[Event]:
     ]
 
 
-def engine_of(book: Book, log: Log, recorded: RecordedVerdicts | None = None, runtime: Runtime = NO_CODE) -> Engine:
+def engine_of(book: Book, log: Log, recorded: RecordedVerdicts | None = None) -> Engine:
     """Return an engine with every agent that writes to `log`."""
     gateway = ReplayGateway(book, recorded or RecordedVerdicts(), offline_voters(book))
-    return Engine(Desk(book, runtime), SimulatedExchange(book), gateway, log)
+    desk = started(book)
+    return Engine(desk, Host(desk), SimulatedExchange(book), gateway, log)
 
 
 def replayed(book: Book, market: Market, batch_rows: int = 65_536) -> MemoryLog:

@@ -11,13 +11,11 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats
-from quorum.agents.desk import Desk
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Voter
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.reports.measures.answer_coverage import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -43,7 +41,7 @@ def record(root: Path, book: Book, market: Market, voters: Mapping[str, Voter] |
     (root / BOOK).write_bytes(encode(book))
     log = FileLog(root)
     gateway = ReplayGateway(book, RecordedVerdicts(), voters or offline_voters(book))
-    for _ in Engine(Desk(book), SimulatedExchange(book), gateway, log).run(market.frames(), market.inputs):
+    for _ in Backtest(book, Data(()), gateway, sink=log).run(market.frames(), market.inputs):
         pass
     log.close()
     return root
@@ -55,7 +53,7 @@ def replayed(
     """Replay frames of `rows` with a run's verdicts, or the voters'. A new engine takes over after `resume` frames."""
     gateway = ReplayGateway(book, RecordedVerdicts.load(run) if run else RecordedVerdicts(), offline_voters(book))
     log, frames = log or MemoryLog(), list(market.frames(rows))
-    engine, successor = (Engine(Desk(book), SimulatedExchange(book), gateway, log) for _ in range(2))
+    engine, successor = (Backtest(book, Data(()), gateway, sink=log) for _ in range(2))
     running = engine.run(frames, market.inputs)
     if 0 < resume <= len(frames):
         list(islice(running, resume))

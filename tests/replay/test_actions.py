@@ -13,9 +13,6 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.series.bars import CLOSE
-from quorum.agents.series.dividends import Reinvested
-from quorum.agents.series.warmup import adopt
 from quorum.display.formats import moment
 from quorum.replay.settings import Sources
 from quorum.research.experiments.sweep import SharedData
@@ -26,8 +23,7 @@ from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.storage.time_span import parse_time
 from quorum.storage.warm_up_bars import histories
-from quorum.storage.warm_up_events import History
-from quorum.strategies.compile import Compiled
+from tests.agents.scene import Scene
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
@@ -491,22 +487,16 @@ def test_adjusted_closes_do_not_fall_by_actions_wherever_the_warm_up_ends(tmp_pa
 
 def test_a_live_book_learns_adjusted_closes_from_an_archive(tmp_path: Path) -> None:
     book, now = load_book(only_actions_move(tmp_path)), parse_time(f"{DAYS[8]}T12:00")
-    graph = History(book).graph
-    assert graph
-    assert graph.dividends is not None
     assert now is not None
-    values, forming = graph.initial(), graph.nothing_forming()
-    given = histories(tmp_path / "archive", book, now, "ann")[-1]
-    adopt(graph, (STOCK, OTHER), given.series, (values, forming), now // 10**9)
-    assert Reinvested(*values[0, graph.offsets[graph.dividends] :][:4]).due == pytest.approx(50 / 36)
-    assert forming[0, 0, CLOSE] == 40
-
-
-@pytest.mark.slow
-def test_adjusted_closes_compile(tmp_path: Path) -> None:
-    graph = History(load_book(only_actions_move(tmp_path))).graph
-    assert graph
-    assert not Compiled(graph).compile()
+    scene = Scene(book)
+    scene.send(*histories(tmp_path / "archive", book, now, "ann"))
+    assert scene.host.strategy
+    inputs = scene.host.strategy.inputs
+    assert inputs.graph.dividends
+    assert inputs.indicators.values[inputs.indicators.slot(inputs.graph.dividends, 0)].due == pytest.approx(50 / 36)
+    learned = inputs.saved().instruments[STOCK]
+    assert learned.last
+    assert learned.last.close / learned.shares == 40
 
 
 def test_a_resting_add_survives_a_split_that_leaves_its_target_between_ticks(tmp_path: Path) -> None:

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from quorum.agents.portfolio import Portfolio
 from quorum.replay.audit import log as audit_log
 from quorum.replay.audit.run import audit
 from quorum.schemas.errors import DivergedError, QuorumError
@@ -79,11 +78,11 @@ def test_audit_reports_a_missing_final_line_break(copy: Path) -> None:
 
 
 def test_audit_reports_a_difference_before_a_later_agent_failure(copy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def trade(_: Portfolio, fill: OrderFilled, _change: object) -> None:
+    def book(_desk: object, _holding: object, fill: OrderFilled) -> None:
         raise ZeroDivisionError(fill.id)
 
-    monkeypatch.setattr(Portfolio, "_trade", trade)
-    assert "agent portfolio failed" in audit_error(copy)
+    monkeypatch.setattr("quorum.agents.accounts.book", book)
+    assert "desk failed" in audit_error(copy)
     spoil(copy, "proposals", 0)
     assert audit_error(copy).startswith("proposals.jsonl differs")
 

@@ -11,15 +11,12 @@ from typing import Any, NamedTuple
 import pytest
 
 from quorum.agents.common.frame import BAR
-from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import Runtime
-from quorum.replay.engine import Engine
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled
-from quorum.strategies.load import load
 from tests.simulation.checker import violations
 from tests.simulation.hostile import START, Observer, RandomModels, Row, frame_of, merged
 from tests.strategies.rules import rule_book, rule_file
@@ -66,7 +63,7 @@ def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sect
         breakers=sections.get("breakers", {}),
     )
     log, frame, exchange = Observer(0), frame_of(rows, names), SimulatedExchange(book)
-    list(Engine(Desk(book, Runtime(load)), exchange, RandomModels(0), log).run([frame]))
+    list(Backtest(book, Data([frame]), RandomModels(0), exchange, log))
     assert violations(book, merged(log.events, frame)) == []
     return Result(
         [(float(e.quantity), mirrored(float(e.price))) for e in log.events if isinstance(e, OrderFilled)],

@@ -11,8 +11,6 @@ import pytest
 
 from quorum.agents.common.calendar import SessionClock, calendar_of
 from quorum.agents.common.frame import Frame
-from quorum.agents.common.records import BARS, CLOSE
-from quorum.agents.desk import Desk
 from quorum.archive.reader import archive
 from quorum.connectors.files import calendars
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
@@ -22,6 +20,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from tests.agents.scene import Scene
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_text, summary_of, write_book
 from tests.replay import venue
@@ -92,7 +91,7 @@ def test_an_order_waits_over_a_holiday_and_the_audit_needs_no_calendar(
     assert fills_of(book) == [("01-16 14:30", 106), ("01-17 14:30", 108)]
     entry = logged(book, OrderRequested)[0]
     assert (entry.observed_at, entry.place_from) == (ns("01-12 21:00"), ns("01-16 14:30"))
-    assert (entry.place_by, entry.expires_at) == (ns("01-16 14:30:10"), ns("01-17 21:00"))
+    assert (entry.place_by, entry.expires_at) == (ns("01-16 14:30:10"), 0)  # it stands until the next target
     monkeypatch.delattr(calendars, "stored")
     assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
 
@@ -200,10 +199,11 @@ def test_a_day_week_or_month_closes_with_its_last_session(
 
 
 def test_trades_make_one_bar_of_a_session_that_spans_midnight(tmp_path: Path) -> None:
-    desk = Desk(load_book(book_on(tmp_path, "CMES", strategy={"rule": "ema_cross"})))
+    scene = Scene(load_book(book_on(tmp_path, "CMES", strategy={"rule": "ema_cross"})))
     for n, at in enumerate(map(ns, ("01-07 23:00", "01-08 21:59", "01-08 22:30", "01-08 23:00", "01-09 01:00"))):
-        desk.apply(TradeTicked(id=str(n), key=STOCK, occurred_at=at, observed_at=at, price=100.0 + n, size=1.0))
-    assert desk.view.market.rows[0, [BARS, CLOSE]].tolist() == [1, 101]
+        scene.send(TradeTicked(id=str(n), key=STOCK, occurred_at=at, observed_at=at, price=100.0 + n, size=1.0))
+    market = scene.desk.holdings[STOCK].market
+    assert (market.bars, market.close) == (1, 101)
 
 
 @pytest.mark.parametrize("read_rows", [1, 3, 1000])

@@ -86,7 +86,7 @@ def test_a_missing_rate_names_the_pair(tmp_path: Path) -> None:
 def test_an_old_rate_opens_nothing_and_is_said(tmp_path: Path) -> None:
     book = in_yen(tmp_path, [100] * 3, [1000] * 15 + [1001] * 5, "LONG if bar.close > 1000 else FLAT")
     assert "USD/JPY@fx (after 2024-01-03): the exchange rate is missing" in str(summary_of(book)["caveats"])
-    refused = {(each.reason, each.limit) for each in logged(tmp_path, "risk-decisions", TradeRejected)}
+    refused = {(each.reason, each.value) for each in logged(tmp_path, "risk-decisions", TradeRejected)}
     assert (refused, logged(tmp_path, "journal", OrderFilled)) == ({("no exchange rate", "USD/JPY@fx")}, [])
 
 

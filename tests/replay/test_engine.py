@@ -18,6 +18,8 @@ from hypothesis import strategies as st
 from quorum.agents.common.frame import Frame
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import (
@@ -124,10 +126,10 @@ def _before(log: MemoryLog, moment: int) -> dict[str, list[bytes]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("seed", "kernels"), [("0", "compiled"), ("4711", "interpreted")])
-def test_hash_seed_and_jit_do_not_change_the_log(seed: str, kernels: str) -> None:
+@pytest.mark.parametrize("seed", ["0", "4711"])
+def test_the_hash_seed_does_not_change_the_log(seed: str) -> None:
     program = "from tests.replay.market import *\nprint(replayed(book_of(), Market(5, minutes=400)).sha256())"
-    env = {**os.environ, "PYTHONHASHSEED": seed, "QUORUM_KERNELS": kernels}
+    env = {**os.environ, "PYTHONHASHSEED": seed}
     result = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env=env, capture_output=True, check=True, text=True
     )
@@ -213,3 +215,12 @@ def test_a_stopped_engine_ends_within_a_frame_at_its_last_journal_entry() -> Non
 def test_a_book_with_one_instrument_trades(mode: str) -> None:
     log = replayed(book_of(mode, instruments=1), Market(12, instruments=1))
     assert log.lines["orders"]
+
+
+def test_a_breaker_on_the_clock_trips_for_an_instrument_whose_bars_have_stopped() -> None:
+    book = book_of(breakers=BreakerSettings(max_data_gap_s=200, cooldown_min=7))
+    market = Market(seed=1, minutes=90)
+    market.select_rows(((market.instrument == 0) | (market.number < market.number[20])).nonzero()[0])
+    trips = [decode(line) for line in replayed(book, market).lines["risk-decisions"] if b"data_gap" in line]
+    last_bar_at = int(market.number[market.instrument == 1][-1]) + 60 * NS_PER_S
+    assert 200 * NS_PER_S <= trips[0].observed_at - last_bar_at <= 201 * NS_PER_S

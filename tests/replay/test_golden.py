@@ -34,8 +34,8 @@ def test_the_golden_session_replays_byte_for_byte(tmp_path: Path) -> None:
 
 
 def test_the_golden_session_passes_its_audit() -> None:
-    audited = _audit(SESSION)
-    assert audited == (197, 228, 206)
+    lines = {path.stem: path.read_bytes().count(b"\n") for path in (SESSION / "log").glob("*.jsonl")}
+    assert _audit(SESSION) == (lines.pop("journal"), 228, sum(lines.values()))
 
 
 def _audit(run: Path) -> tuple[int, int, int]:

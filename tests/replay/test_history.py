@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+from operator import attrgetter
 from pathlib import Path
 
-import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common import records as f
 from quorum.agents.desk import Desk
+from quorum.agents.ingestion.indicators import bars_needed
+from quorum.agents.settings import started
+from quorum.agents.step import see, step
 from quorum.archive.reader.archive import open_archive
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, FeatureSettings, Instrument, StrategySettings
@@ -20,28 +22,34 @@ from tests.replay.archives import BTC, DAY, ETH, archive, bar, trade
 BOOK = Book(
     name="test",
     instruments=(Instrument(id=BTC), Instrument(id=ETH)),
-    features=FeatureSettings(ema_fast=3, ema_slow=10),
+    features=FeatureSettings(ema_fast=3, ema_slow=10, atr=10),
     strategy=StrategySettings(mode="advisory"),
 )
 NOW = DAY + 300 * NS_PER_MIN
 
 
-def indicators(desk: Desk) -> np.ndarray:
-    return np.asarray(desk.market.state.rows[:, f.BARS : f.FORMING])
+def indicators(desk: Desk) -> list[object]:
+    read = attrgetter("bars", "close", "ema_fast", "ema_slow", "atr", "variance", "usual_variance", "gain", "loss")
+    return [read(each.market) for each in desk.listed]
+
+
+def missing_bars(desk: Desk) -> int:
+    return max(0, bars_needed(desk.book) - min(each.market.bars for each in desk.listed))
 
 
 def seen(root: Path, start_ns: int) -> Desk:
     """Return a desk that has processed the archive from `start_ns` on."""
-    desk = Desk(BOOK)
+    desk = started(BOOK, DAY)
     for frame in open_archive(root, BOOK, start_ns, NOW).frames():
-        list(desk.apply_frame(frame, 1))
+        for row in frame.rows(0, len(frame)):
+            see(desk, row)
     return desk
 
 
 def desk_with_history(root: Path) -> Desk:
-    desk = Desk(BOOK)
+    desk = started(BOOK, DAY)
     for history in histories(root, BOOK, NOW, "ann"):
-        assert desk.apply(history) == []
+        assert step(desk, history) == []
     return desk
 
 
@@ -54,19 +62,19 @@ def test_history_gives_the_same_indicators_as_watching_the_market(tmp_path: Path
         trades=[trade(ETH, n, DAY + n * 20 * NS_PER_S, 50 + n % 7) for n in range(900)],
     )
     desk = desk_with_history(tmp_path)
-    assert desk.market.bars_needed() == 0
-    assert (indicators(desk)[0] == indicators(seen(tmp_path, DAY + 260 * NS_PER_MIN))[0]).all()
-    assert (indicators(desk)[1] == indicators(seen(tmp_path, DAY + 259 * NS_PER_MIN))[1]).all()
+    assert missing_bars(desk) == 0
+    assert indicators(desk)[0] == indicators(seen(tmp_path, DAY + 260 * NS_PER_MIN))[0]
+    assert indicators(desk)[1] == indicators(seen(tmp_path, DAY + 259 * NS_PER_MIN))[1]
 
 
 def test_reports_how_many_bars_are_still_needed(tmp_path: Path) -> None:
     archive(tmp_path, bars=[bar(BTC, minute) for minute in range(293, 299)])
     (history,) = histories(tmp_path, BOOK, NOW, "ann")
     assert (history.instrument, len(history.bars)) == (BTC, 6)
-    desk = Desk(replace(BOOK, instruments=BOOK.instruments[:1]))
-    assert desk.market.bars_needed() == 10
-    desk.apply(history)
-    assert desk.market.bars_needed() == 4
+    desk = started(replace(BOOK, instruments=BOOK.instruments[:1]), DAY)
+    assert missing_bars(desk) == 10
+    step(desk, history)
+    assert missing_bars(desk) == 4
 
 
 def test_rejects_old_history_unless_the_market_was_closed(tmp_path: Path) -> None:

@@ -12,7 +12,6 @@ from msgspec.structs import replace
 
 from quorum.agents.common.calendar import calendar_of
 from quorum.agents.common.frame import BAR
-from quorum.agents.series.evaluate import Runtime
 from quorum.replay.exchange.market_rules import day_offset_ns
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.reports.measures.caveats import of_exchange
@@ -23,7 +22,6 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRejected, Side
 from quorum.schemas.zones import DAY_S, HOUR_S
-from quorum.strategies.load import load
 from tests.agents.builders import BTC
 from tests.agents.scene import all_of
 from tests.replay.market import engine_of
@@ -162,7 +160,7 @@ def replayed(rule: str, rows: Sequence[Row]) -> list[tuple[int, str, float]]:
     )
     stock = replace(STOCK, id=BTC, shortable=False, price_limits_pct=(10,), same_day_sale=False)
     book, log = replace(book, instruments=(stock,), venue=book_of().venue), MemoryLog()
-    list(engine_of(book, log, runtime=Runtime(load)).run([frame_of(rows, (BTC,))], ()))
+    list(engine_of(book, log).run([frame_of(rows, (BTC,))], ()))
     events = [decode(line) for lines in log.lines.values() for line in lines]
     assert not [*all_of(BreakerTripped, events), *all_of(OrderRejected, events)]
     assert {each.quantity for each in all_of(OrderFilled, events)} == {100}
@@ -195,14 +193,13 @@ def random_market(seed: int, per_day: int) -> tuple[list[Row], list[str]]:
 @pytest.mark.parametrize("seed", range(4))
 def test_a_book_trades_like_a_plain_loop(seed: int, per_day: int) -> None:
     rows, states = random_market(seed, per_day)
-    expected, bought_on, is_leaving = [], None, False
+    expected, bought_on = [], None
     for n in range(1, len(rows)):
         wants, price, today = rows[n - 1].values[4] % 2, rows[n].values[0], n // per_day
         if bought_on is not None:
-            is_leaving = is_leaving or not wants
-            if is_leaving and today > bought_on and states[n] in ("open", "up"):
+            if not wants and today > bought_on and states[n] in ("open", "up"):  # a sale that waits is called off
                 expected.append((n, "sell", price))
-                bought_on, is_leaving = None, False
+                bought_on = None
         elif wants and states[n] in ("open", "down"):  # the book enters again only once it knows of the sale
             expected.append((n, "buy", price))
             bought_on = today

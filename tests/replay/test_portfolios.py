@@ -105,11 +105,13 @@ def test_an_instrument_without_bars_delays_nobody(tmp_path: Path) -> None:
     assert fills_of(book) == ["03-05 buy 110 A"]
 
 
-def test_invalid_weights_end_a_replay_with_the_date_and_the_line(tmp_path: Path) -> None:
+def test_invalid_weights_end_a_replay_with_the_file_and_the_date(tmp_path: Path) -> None:
     book = book_with(tmp_path, portfolio_file('return {"A": math.nan} if day.day == 3 else {}'), ROTATED)
     result = quorum("replay", book, "--out", tmp_path / "run")
     assert result.code
-    assert "rule.py at 2024-03-04 00:00:00 UTC: line 7: the weight of A is nan" in " ".join(result.err.split())
+    assert "rule.py, on the bar that opened at 2024-03-03 00:00:00 UTC: the weight of A is nan" in " ".join(
+        result.err.split()
+    )
 
 
 def test_only_members_are_shown_and_held(tmp_path: Path) -> None:

@@ -13,15 +13,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
-from quorum.agents.desk import Desk
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.sweep_verdicts import SharedAnswers
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings, Sources
 from quorum.research.experiments.sweep import book_with, settings_of, sweep
-from quorum.runtime import jit
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import (
     AnalystSettings,
@@ -36,7 +33,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.storage.log import NoLog, log_sha256_of
+from quorum.storage.log import log_sha256_of
 from tests.replay.archives import archive as write_archive
 from tests.replay.market import Market, book_of
 from tests.replay.memorylog import MemoryLog
@@ -260,7 +257,7 @@ def test_a_sweep_forgets_the_oldest_answers_beyond_its_limit(
     ]
     for book in (*books, books[-1], books[0]):
         gateway, before = shared.for_run(book), len(asked)
-        list(Engine(Desk(book), SimulatedExchange(book), gateway, NoLog()).run(quiet(1).frames()))
+        list(Backtest(book, Data(quiet(1).frames()), gateway))
         has_asked.append(len(asked) > before)
     assert has_asked == [True, True, True, False, not is_kept]
 
@@ -270,12 +267,3 @@ def test_warns_that_a_long_deadline_skips_questions(tmp_path: Path) -> None:
     for deadline_s, warning in ((300, ""), (301, "only every 10 minutes"), (601, "only every 15 minutes")):
         cautions = Run(asking(analysts=replace(asking().analysts, deadline_s=deadline_s)), settings).cautions()
         assert warning in str(cautions) if warning else not cautions
-
-
-@pytest.mark.slow
-def test_jit_compilation_does_not_change_the_result(run: Path) -> None:
-    with jit.forced("compiled"):
-        compiled = replayed(asking(), run, quiet(1))
-    with jit.forced("interpreted"):
-        plain = replayed(asking(), run, quiet(1))
-    assert compiled == plain

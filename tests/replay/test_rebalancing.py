@@ -11,10 +11,8 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.frame import Frame
-from quorum.agents.series.evaluate import Runtime
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY
-from quorum.strategies.load import load
 from tests.agents.builders import T0, bar
 from tests.replay.memorylog import MemoryLog
 from tests.strategies.portfolios import portfolio_file
@@ -58,7 +56,7 @@ def test_with_room_every_change_of_weight_trades_at_the_next_open(every: int, la
         for k, name in enumerate(NAMES)
     ]
     log, trades = MemoryLog(), Counter[tuple[int, str, int]]()
-    Backtest(book, Data([Frame.of_events(bars, NAMES)], ()), sink=log, runtime=Runtime(load)).complete()
+    Backtest(book, Data([Frame.of_events(bars, NAMES)], ()), sink=log).complete()
     for fill in (json.loads(line) for line in log.lines["journal"] if b'"OrderFilled"' in line):
         change = int(fill["quantity"]) * (1 if fill["side"] == "buy" else -1)
         trades[(fill["occurred_at"] - T0) // NS_PER_DAY, fill["key"], int(fill["price"])] += change

@@ -14,8 +14,7 @@ import msgspec
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.desk import Desk
-from quorum.agents.portfolio import Portfolio
+from quorum.agents import step
 from quorum.archive.layout import write
 from quorum.archive.reader.archive import Archive, open_archive
 from quorum.replay.audit.run import audit
@@ -100,12 +99,11 @@ def test_a_missing_verdict_ends_the_run_and_leaves_an_auditable_log(tmp_path: Pa
     assert audited.derived_events > 0
 
 
-@pytest.mark.parametrize(("method", "call"), [("apply", 40), ("apply_row", 3)])
+@pytest.mark.parametrize(("method", "call"), [("begin", 40), ("record_row", 3)])
 def test_a_failed_agent_ends_the_run_with_an_alert(
     method: str, call: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    error = StoppedError("risk", "some-event", 40, "ZeroDivisionError")
-    monkeypatch.setattr(Desk, method, _failing_at(call, error, getattr(Desk, method)))
+    monkeypatch.setattr(step, method, _failing_at(call, ZeroDivisionError(), getattr(step, method)))
     with pytest.raises(StoppedError) as raised:
         _run(tmp_path)
     assert raised.value.exit_code == 4
@@ -115,11 +113,11 @@ def test_a_failed_agent_ends_the_run_with_an_alert(
 
 
 def test_audit_reproduces_an_agent_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def trade(_: Portfolio, fill: OrderFilled, _change: object) -> None:
+    def book(_desk: object, _holding: object, fill: OrderFilled) -> None:
         raise ZeroDivisionError(fill.id)
 
-    monkeypatch.setattr(Portfolio, "_trade", trade)
-    with pytest.raises(StoppedError, match="agent portfolio failed on") as raised:
+    monkeypatch.setattr("quorum.agents.accounts.book", book)
+    with pytest.raises(StoppedError, match="desk failed on") as raised:
         _run(tmp_path)
     with pytest.raises(StoppedError) as again:
         audit(tmp_path)
@@ -223,8 +221,7 @@ def test_audit_rejects_a_run_without_a_full_log(mode: LogMode, reason: str, tmp_
 def test_a_failed_agent_ends_a_run_without_a_full_log(
     mode: LogMode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    error = StoppedError("risk", "some-event", 40, "ZeroDivisionError")
-    monkeypatch.setattr(Desk, "apply", _failing_at(40, error, Desk.apply))
+    monkeypatch.setattr(step, "begin", _failing_at(40, ZeroDivisionError(), step.begin))
     with pytest.raises(StoppedError):
         _run(tmp_path, log=mode)
     assert (tmp_path / "log" / "alerts.jsonl").exists() == (mode == "decisions")

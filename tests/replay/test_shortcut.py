@@ -129,7 +129,7 @@ def test_leaves_a_users_file_to_the_core_whatever_its_name(tmp_path: Path) -> No
 
 
 def test_a_sweep_has_the_same_outcomes_without_numba(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    settings, sources = settings_of({"features.ema_slow": [4, 6, 8, 10]}), market(tmp_path, 0)
+    settings, sources = settings_of({"features.ema_slow": [4, 6, 8, 10, 6_000]}), market(tmp_path, 0)
     compiled = list(sweep(BOOK, settings, sources, workers=1))
     for name in ("numba", "quorum.research.experiments.sweep_shortcut"):
         monkeypatch.setitem(sys.modules, name, None)

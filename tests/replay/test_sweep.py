@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +19,8 @@ from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.results import Summary
 from quorum.research.experiments.sweep import book_with, settings_of, sweep
 from quorum.schemas.errors import ArchiveError, BookError
-from quorum.schemas.events.decisions import TradeProposed
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.storage.book.files import build_book
 from tests.replay.fake_run import book_of
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -85,12 +88,12 @@ def test_reports_settings_without_effect_and_the_reason(data: dict[str, Any]) ->
 def test_the_books_stop_is_unused_if_every_entry_has_another() -> None:
     watch, book = SettingsWatch(), book_of("A")
     entry: dict[str, Any] = {"id": "p", "key": "A", "occurred_at": 1, "observed_at": 1, "instrument": "A"}
-    entry |= {"mode": "consensus", "target": "long", "conviction": 1.0, "price": 10.0, "reason": "a vote"}
-    watch.apply(TradeProposed(**entry, stop_price=9.0, target_distance=2.0))
-    watch.apply(TradeProposed(**entry | {"target": "flat"}))
+    entry |= {"proposal": "p", "side": "buy", "quantity": Decimal(1), "price": Decimal(10), "reduce_only": False}
+    watch.apply(TradeApproved(**entry, stop_price=Decimal(9), target_distance=Decimal(2)))
+    watch.apply(TradeApproved(**entry | {"reduce_only": True}))
     assert watch.unused(book)["strategy.stop_atr"] == "every entry had its stop from the vote or the rule"
     assert "strategy.target_atr" not in watch.unused(book)
-    watch.apply(TradeProposed(**entry, stop_distance=0.5))  # the book's stop was nearer than the vote's
+    watch.apply(TradeApproved(**entry, stop_distance=Decimal(1)))  # the book's stop was nearer than the vote's
     assert "strategy.stop_atr" not in watch.unused(book)
 
 
@@ -107,6 +110,31 @@ def test_runs_with_different_model_settings_do_not_share_answers(data: dict[str,
     alone = next(sweep(data, settings_of({"models.trend.latency_ms": [3_600_000]}), SOURCES, workers=1))
     assert (late.orders, late.end_equity) == (alone.orders, alone.end_equity)
     assert late.end_equity != fast.end_equity
+
+
+COUNTING = """\
+from quorum import rule
+calls = []
+
+@rule
+def count(bar, last, size=1.0):
+    calls.append(1 / size)
+    return size if len(calls) < 10 else 0.0
+"""
+
+
+def test_each_setting_loads_the_strategy_anew_and_fails_alone(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text(COUNTING)
+    book = {
+        "name": "own",
+        "instruments": [{"id": "BTC/USD@synthetic"}],
+        "strategy": {"mode": "advisory", "rule": "mine.py"},
+    }
+    settings, build = settings_of({"strategy.with.size": [1, 0, 0.5]}), partial(build_book, path=tmp_path / "book.yaml")
+    first, failed, last = sweep(book, settings, SOURCES, 1, build)
+    assert first.trades == last.trades == 1
+    assert "mine.py failed" in failed.failure
+    assert "line 6: ZeroDivisionError" in failed.failure
 
 
 def test_lists_all_combinations_with_the_last_setting_changing_fastest() -> None:

@@ -26,7 +26,7 @@ from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.replay.memorylog import MemoryLog
 from tests.replay.test_currencies import logged
-from tests.replay.test_universe import DAILY, DAYS, PLAIN, member
+from tests.replay.test_universe import DAILY, DAYS, member
 from tests.strategies.models import SOURCE
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
@@ -61,7 +61,7 @@ def calls(every: str, priced: dict[str, range], ending: str = "", pair_from: int
         for ns in [at(1440 * day + 60 * hour)]
     ]
     frame = Frame.of_events(bars, tuple(each.id for each in book.instruments))
-    Backtest(book, Data([frame], delistings if ending == "delisted" else ()), sink=log, runtime=PLAIN).complete()
+    Backtest(book, Data([frame], delistings if ending == "delisted" else ()), sink=log).complete()
     wanted = (json.loads(line) for line in log.lines["proposals"] if b'"WeightsWanted"' in line)
     return [(*divmod((each["observed_at"] - T0) // NS_PER_MIN // 60, 24), sorted(each["weights"])) for each in wanted]
 

@@ -12,10 +12,9 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.frame import Frame
-from quorum.agents.desk import Desk
-from quorum.agents.running import continued
-from quorum.agents.series.evaluate import Runtime
-from quorum.agents.series.graph import Graph
+from quorum.agents.common.rejections import NO_MEMBER
+from quorum.agents.settings import continued, started
+from quorum.agents.step import step
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -26,16 +25,15 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import build_book, load_book, trust_books
-from quorum.strategies.compile import Compiled
-from quorum.strategies.load import load
 from tests.agents.builders import T0, at, bar, trade
+from tests.agents.scene import Scene
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, summary_of, write_book
 from tests.replay.memorylog import MemoryLog
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book, rule_file
 
-DAYS, PLAIN = dates("2024-01-01", 60), Runtime(load)
+DAYS = dates("2024-01-01", 60)
 A, B, C = (f"{name}/USD@x" for name in "ABC")
 DAILY: dict[str, Any] = {
     "features": {"bar_s": 86_400},
@@ -97,11 +95,9 @@ def frames_of(book: Book, prices: Prices, rows: int) -> list[Frame]:
     return [frame.cut(lo, lo + rows) for lo in range(0, len(frame), rows)]
 
 
-def replayed(
-    book: Book, prices: Prices, inputs: Sequence[Event] = (), rows: int = 10_000, runtime: Runtime = PLAIN
-) -> Lines:
+def replayed(book: Book, prices: Prices, inputs: Sequence[Event] = (), rows: int = 10_000) -> Lines:
     log = MemoryLog()
-    Backtest(book, Data(frames_of(book, prices, rows), inputs), sink=log, runtime=runtime).complete()
+    Backtest(book, Data(frames_of(book, prices, rows), inputs), sink=log).complete()
     return log.lines
 
 
@@ -157,7 +153,7 @@ def test_an_instrument_is_held_only_while_it_is_a_member() -> None:
 def test_a_signal_at_the_moment_of_leaving_opens_nothing() -> None:
     lines = replayed(rule_book(rule_file("return LONG"), [member(A, 2, 3)], **DAILY), {A: [10] * 6})
     assert not fills(lines)
-    assert b"not in the universe" in lines["risk-decisions"][0]
+    assert b"not in the universe" in lines["signals"][1]
 
 
 def test_a_resting_entry_is_canceled_when_its_instrument_leaves() -> None:
@@ -181,9 +177,8 @@ def test_an_instrument_without_a_bar_delays_nobody(day: int, other: list[float])
     assert fills(replayed(book, {A: [10] * day + [11] * 3, B: other})) == [(day + 1, A, "buy")]
 
 
-def decided(desk: Desk, *events: Event) -> list[str]:
-    answers = (answer for event in events for answer in desk.apply(event))
-    return [each.key for each in answers if type(each) is PositionWanted and each.position]
+def decided(scene: Scene, *events: Event) -> list[str]:
+    return [each.key for each in scene.send(*events) if type(each) is PositionWanted and each.position]
 
 
 def hourly(hour: int, key: str, price: float, late_min: float) -> Event:
@@ -191,27 +186,27 @@ def hourly(hour: int, key: str, price: float, late_min: float) -> Event:
 
 
 def test_a_live_step_waits_for_a_slow_feed_but_soon_no_longer_for_a_dead_one() -> None:
-    desk = Desk(rule_book(DEAREST, [A, B], features={"bar_s": 3600}), PLAIN)
-    assert decided(desk, hourly(1, A, 10, 0.1), hourly(1, B, 20, 15)) == [B]
-    assert not decided(desk, hourly(2, A, 30, 0.1), clock_tick("book", at(135), 0), hourly(2, B, 40, 15.5))
-    assert not decided(desk, hourly(3, A, 50, 0.1), clock_tick("book", at(196), 0))
-    assert decided(desk, clock_tick("book", at(196.5), 0)) == [A]
-    assert not decided(desk, hourly(4, A, 50, 0.1), hourly(5, A, 50, 0.1))
-    assert decided(desk, hourly(6, A, 10, 0.1)) == [B]
+    scene = Scene(rule_book(DEAREST, [A, B], features={"bar_s": 3600}))
+    assert decided(scene, hourly(1, A, 10, 0.1), hourly(1, B, 20, 15)) == [B]
+    assert not decided(scene, hourly(2, A, 30, 0.1), clock_tick("book", at(135), 0), hourly(2, B, 40, 15.5))
+    assert not decided(scene, hourly(3, A, 50, 0.1), clock_tick("book", at(196), 0))
+    assert decided(scene, clock_tick("book", at(196.5), 0)) == [A]
+    assert not decided(scene, hourly(4, A, 50, 0.1), hourly(5, A, 50, 0.1))
+    assert decided(scene, hourly(6, A, 10, 0.1)) == [B]
 
 
 def test_an_overdue_step_has_the_trades_of_a_bar_that_no_later_trade_has_closed() -> None:
-    desk = Desk(rule_book(DEAREST, [A, B], features={"bar_s": 3600}), PLAIN)
-    assert not decided(desk, trade(1, 10, 1, A), trade(2, 20, 1, B), trade(61, 10, 2, A))
-    assert decided(desk, clock_tick("book", at(62), 0)) == [B]
+    scene = Scene(rule_book(DEAREST, [A, B], features={"bar_s": 3600}))
+    assert not decided(scene, trade(1, 10, 1, A), trade(2, 20, 1, B), trade(61, 10, 2, A))
+    assert decided(scene, clock_tick("book", at(62), 0)) == [B]
 
 
 def test_a_running_book_follows_new_dates() -> None:
-    desk = Desk(rule_book(DEAREST, [A, member(B, 5)]), PLAIN)
+    desk = started(rule_book(DEAREST, [A, member(B, 5)]))
     for n, (instrument, is_member) in enumerate([(member(B, 4), False), (B, True), (member(B, 5), False)]):
-        desk = continued(desk, rule_book(DEAREST, [instrument, A]), PLAIN)
-        desk.apply(clock_tick("book", at(n), 0))
-        assert (desk.view.is_member(0), desk.view.is_member(1)) == (is_member, True)
+        desk = continued(desk, rule_book(DEAREST, [instrument, A]))
+        step(desk, clock_tick("book", at(n), 0))
+        assert [NO_MEMBER not in each.constraints for each in desk.listed] == [is_member, True]
 
 
 SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12))]
@@ -273,7 +268,7 @@ def test_shuffling_the_instruments_changes_no_event(seed: int, tmp_path: Path) -
     for n, log in enumerate(logs):
         book = rotating(dict(Random(seed + n).sample(list(days.items()), len(days))), seed)
         source = open_archive(archive, book)
-        Backtest(book, Data(source.frames(), archived_inputs(source)), sink=log, runtime=PLAIN).complete()
+        Backtest(book, Data(source.frames(), archived_inputs(source)), sink=log).complete()
         decisions = log.lines["risk-decisions"]  # a breaker sums equity as floats, in the book's order
         decisions[:] = [re.sub(rb'(BreakerTripped.*"value":\d+\.\d{9})\d+', rb"\1", line) for line in decisions]
     assert fills(logs[0].lines)
@@ -284,26 +279,13 @@ def test_shuffling_the_instruments_changes_no_event(seed: int, tmp_path: Path) -
 def test_frames_and_restarts_change_nothing(seed: int) -> None:
     days, prices = changing(seed)
     book, log = rotating(days, seed), MemoryLog()
-    engine = Backtest(book, Data(()), sink=log, runtime=PLAIN)
+    engine = Backtest(book, Data(()), sink=log)
     for frame in frames_of(book, prices, 11):
         next(engine.run([frame]))
-        saved, engine = engine.checkpoint(), Backtest(book, Data(()), sink=log, runtime=PLAIN)
+        saved, engine = engine.checkpoint(), Backtest(book, Data(()), sink=log)
         engine.restore(saved)
     engine.complete()
     assert log.lines == replayed(book, prices) == replayed(book, prices, rows=1)
-
-
-@pytest.mark.slow
-def test_compiled_code_sees_the_same_members() -> None:
-    def compiled(graph: Graph) -> Compiled:
-        evaluate = Compiled(graph)
-        assert evaluate.compile() in ("", "compiling is switched off")
-        return evaluate
-
-    for days, prices in map(changing, range(6)):
-        curious = rule_book(CURIOUS, [member(name, *days[name]) for name in reversed(days)], **DAILY)
-        for book in (rotating(days), curious):
-            assert replayed(book, prices, runtime=Runtime(load, compiled)) == replayed(book, prices)
 
 
 def test_a_pattern_names_delisted_stocks_too_and_a_renamed_one_once(tmp_path: Path) -> None:

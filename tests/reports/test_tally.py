@@ -25,8 +25,8 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.codec import encode
 from quorum.storage import log, spool
 from quorum.storage.rundir import BOOK, RunDir
-from tests.recorded.books import case_of
-from tests.recorded.host import Host
+from tests.fuzz.mixed_books import case_of
+from tests.fuzz.mixed_host import Host
 from tests.replay.fake_run import START, FakeRun, book_of
 
 BTC = "BTC/USD@x"
@@ -72,7 +72,7 @@ def test_the_standard_library_reads_any_text_back(rows: list[list[str]]) -> None
 
 
 def write_followed(number: int, root: Path) -> None:
-    """Write the folder of a recorded book as a replay does."""
+    """Write the folder of a mixed book as a replay does."""
     (host := Host(case := case_of(number))).run()
     written, prices, seq = log.FileLog(root), PriceSampler(case.book), 0
     (root / BOOK).write_bytes(encode(case.book))

@@ -127,7 +127,7 @@ NUMBERS = {
         SentimentMeasured.negative_share""",
     "-1 to 1": """
         NewsVetted.sentiment SentimentMeasured.mean_score TextPart.sentiment PricePart.text_sentiment
-        PositionWanted.position PositionPredicted.position""",
+        PositionWanted.position""",
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi Levels.stop_pct Levels.trail_pct TargetsStated.tolerance_pct",
     "time": """
@@ -146,7 +146,7 @@ NUMBERS = {
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         ExecutorReported.counted_at
-        PositionPredicted.expires_at NoticeQueued.expires_at""",
+        NoticeQueued.expires_at""",
     "any": """
         Leg.size EntryCap.notional CheckRequested.notional CheckRequested.stop_price
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
@@ -224,7 +224,7 @@ MULTILINE = {
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         ExecutorReported.left ExecutorReported.others
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
-        ModelCallEnded.detail PositionWanted.reason RuleFailed.error PositionPredicted.features PredictionFailed.error
+        ModelCallEnded.detail PositionWanted.reason
         OrderRejected.reason OrderCanceled.reason CancelRequested.reason BookPaused.reason BookResumed.reason
         TradeDeclined.reason KillSwitchPulled.reason NewsFlagged.claim NewsFlagged.excerpt TradeProposed.reason
         TradeConfirmed.reason
@@ -247,7 +247,6 @@ MAY_BE_EMPTY = """
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256
-    PositionPredicted.features PredictionFailed.error
     VerdictGiven.session VerdictFailed.session ModelCallStarted.session ModelCallStarted.sent ToolCalled.tool
     ToolCalled.arguments ToolCalled.result
     ModelCallEnded.model_version PositionAdjusted.order ExecutorReported.problem
@@ -265,7 +264,7 @@ MAY_BE_EMPTY = """
     RulesChanged.reason RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
     BookRetirementRequested.deployment BookRetirementRequested.signature HistoryGiven.deployment
     BookMoved.deployment BookMoved.signature BookMoved.last_execution
-    HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason RuleFailed.error
+    HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
     RecordRefused.reason InstructionPart.text TextPart.source TextPart.text TextPart.about

@@ -136,14 +136,15 @@ def audit(
     archive: Annotated[str | None, typer.Option(help="The run's archive, if it has moved.")] = None,
     code: Annotated[
         list[Path] | None,
-        typer.Option(help="Your copy of a Python file that the book named; repeat for each. No other code is run."),
+        typer.Option(help="Your copy of the book's strategy or risk file, to run again; repeat for each."),
     ] = None,
 ) -> None:
     """Repeat a run and check that it gives the same log.
 
     Lists what this proves and what is taken on trust. A replay is repeated in full, including the simulated exchange;
-    no model is asked. A live session is repeated from the inputs in its journal. Exits 1 at the first difference, and 4
-    if an agent failed in the run and fails again.
+    no model is asked. A live session is repeated from the inputs in its journal. Your strategy's targets are read from
+    the journal; with --code it runs again, and must state the same ones. Exits 1 at the first difference, and 4 if an
+    agent failed in the run and fails again.
 
     Example: quorum audit runs/btc
 

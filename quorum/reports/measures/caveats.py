@@ -52,6 +52,8 @@ def of_trading(
     yield from _of_portfolio(watch)
     yield from _of_execution(book)
     yield from _of_trained(book, start)
+    if book.strategy.rule == "external":
+        yield "The targets are those that another program has recorded, so they could not react to this run's fills."
     if book.lessons.avoid:
         yield "If lessons.avoid was learned from trades of this period, the result is too good; judge it on later data."
     if book.accounts:

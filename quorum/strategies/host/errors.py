@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
-from traceback import walk_tb
+from traceback import format_exception, walk_tb
+from types import FrameType
 
 from quorum.connectors.environment import VARIABLES
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
@@ -41,10 +42,22 @@ def for_topic(error: BaseException) -> str:
     return printable(described(error))
 
 
+def own_traceback(error: BaseException) -> str:
+    """Return an error's traceback from the user's file on, or an empty string if it has not passed through one."""
+    start = error.__traceback__
+    while start and not _is_users(start.tb_frame):
+        start = start.tb_next
+    return "".join(format_exception(type(error), error, start)) if start else ""
+
+
+def _is_users(frame: FrameType) -> bool:
+    return str(frame.f_globals.get("__name__")).startswith(USER_MODULE)
+
+
 def _line_of(error: BaseException) -> str:
     """Return the last line of the user's file that an error has passed through, as a prefix."""
     frames = walk_tb(error.__traceback__)
-    lines = [n for frame, n in frames if str(frame.f_globals.get("__name__")).startswith(USER_MODULE)]
+    lines = [n for frame, n in frames if _is_users(frame)]
     line = lines[-1] if lines else error.lineno if isinstance(error, SyntaxError) else 0
     return f"line {line}: " if line else ""
 

@@ -173,11 +173,14 @@ class Follower:
         if type(entry) is not TargetsStated or not (is_accepted and desk.book.strategy.is_hosted):
             return
         if entry.saw == desk.answers.saw and (differing := state.statements.confirm(entry)):
-            self._fail(
-                desk,
-                f"it now arrives at another target for {differing[0]} than journal entry {entry.seq:,} has;"
-                " `quorum strategy check` finds what it does not repeat after a restart",
-            )
+            self._differ(desk, entry, differing[0])
+
+    def _differ(self, desk: Desk, entry: TargetsStated, instrument: str) -> None:
+        self._fail(
+            desk,
+            f"it now arrives at another target for {instrument} than journal entry {entry.seq:,} has;"
+            " `quorum strategy check` finds what it does not repeat after a restart",
+        )
 
     # The book's code
 

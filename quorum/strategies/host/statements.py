@@ -63,7 +63,8 @@ class Statements(Struct):
         if own is None:
             own = tuple(self.newest[name][1] for name, seq in self.unsent.items() if seq <= journaled.saw)
         ours, theirs = ({(x.instrument, x.legs, x.until) for x in each} for each in (own, journaled.targets))
-        differing = sorted({name for name, _, _ in ours ^ theirs})
+        is_same_unit = (journaled.unit, journaled.tolerance_pct) == (self.unit, self.tolerance_pct)
+        differing = sorted({name for name, _, _ in (ours ^ theirs if is_same_unit else ours | theirs)})
         self.unconfirmed = {saw: each for saw, each in self.unconfirmed.items() if saw > journaled.saw}
         self.unsent = {name: seq for name, seq in self.unsent.items() if seq > journaled.saw}
         self.unsent |= {name: journaled.seq for name in differing if name in self.newest}

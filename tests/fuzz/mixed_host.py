@@ -1,4 +1,4 @@
-"""Runs a recorded book with a venue, voters and an operator, through the public methods of `RunningBook` only.
+"""Runs a mixed book as a live one, with its strategy's host, a venue, voters and an operator.
 
 Each random choice is seeded by the time and the instrument that it concerns. None depends on an id, or on the number
 and order of derived events, so a change inside the desk alters a run only if it alters a decision.
@@ -7,7 +7,7 @@ and order of derived events, so a change inside the desk alters a run only if it
 from __future__ import annotations
 
 from base64 import b64encode
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from heapq import heappop, heappush
@@ -22,16 +22,15 @@ from quorum.agents.running import RunningBook
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of, settings_of
-from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.events.control import (
     BookChangeRequested,
     BookRetirementRequested,
+    ClockTicked,
     Command,
     TextAccepted,
     TextRejected,
     TradeConfirmed,
     TradeDeclined,
-    clock_tick,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import (
@@ -46,7 +45,6 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, LessonProposed
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import BarClosed, FundingSettled
-from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.rollout import ModelStageChanged
 from quorum.schemas.events.verdicts import (
     PricePart,
@@ -56,12 +54,13 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.signing import signed_part
-from quorum.strategies.runtime import live
-from tests.recorded import files
-from tests.recorded.books import OPERATOR_KEY, REPLACES, Case, changed
+from quorum.strategies.host.follower import Follower
+from quorum.strategies.host.loading import load_file
+from tests.fuzz.mixed_books import OPERATOR_KEY, REPLACES, Case, changed
 from tests.simulation.hostile import ACTIONS, MODELS, START
 
-RUNTIME = live(files.ALL)
+MAX_TICKS = 200
+"""A moment that needs more clock ticks is taken to be an endless loop."""
 COMMAND, VENUE, VERDICT, MARKET, OTHER, CLOCK = range(6)
 """Order of inputs that are observed at the same time."""
 LEVELS = (None, None, None, None, 0.2, 0.95, 0.999, 1.001, 1.05, 4.0)
@@ -76,7 +75,8 @@ class Host:
         self.events: list[Event] = []
         """Each journal entry, followed by the events derived from it."""
         self._case, self._book, self._frame = case, case.book, case.scenario.frame
-        self._running = RunningBook(case.book.name, runtime=RUNTIME)
+        self._running, self._follower = RunningBook(case.book.name), Follower(case.book.name, load=load_file)
+        self._ticks = Counter[int]()
         self._exchange = SimulatedExchange(case.book)
         self._pending: list[tuple[int, int, str, int, Event]] = []
         self._pushes, self._seqs, self._now = count(), count(1), START
@@ -99,15 +99,14 @@ class Host:
         """Start the book, play its market, and request its retirement."""
         case, frame = self._case, self._frame
         self._process(self._command(BookChangeRequested, "first", settings=settings_of(case.book)))
-        self._process(clock_tick(case.book.name, START, 0))
+        self._tick()
         for event in case.inputs:
             self._push(event, COMMAND if isinstance(event, Command) else OTHER)
         for row in range(len(frame)):
             event = frame.event(row, case.book.name, 0)
             self._serve_until(event.observed_at, COMMAND)
             if row in case.restarts:
-                saved, self._running = self._running.snapshot(), RunningBook(case.book.name, runtime=RUNTIME)
-                self._running.restore(saved)
+                self._restart()
             if row in case.changes:
                 book = changed(case, self._book, self._random("change", row))
                 self._process(self._command(BookChangeRequested, str(row), settings=settings_of(book)))
@@ -115,10 +114,21 @@ class Host:
             self._serve_until(event.observed_at, MARKET)
             self._process(event)
             if isinstance(event, BarClosed):
-                self._predict(event)
                 self._interfere(event, row)
         self._serve_until(self._now + self._book.mark_every_min * NS_PER_MIN, CLOCK + 1)
         self._process(self._command(BookRetirementRequested, "last"))
+
+    def _restart(self) -> None:
+        saved, self._running = self._running.snapshot(), RunningBook(self._book.name)
+        self._running.restore(saved)
+        if saved := self._follower.snapshot():
+            self._follower = Follower(self._book.name, load=load_file)
+            assert self._follower.restore(saved)
+
+    def _tick(self) -> None:
+        self._ticks[self._now] += 1
+        assert self._ticks[self._now] < MAX_TICKS, "the book never finishes deciding"
+        self._process(self._input(ClockTicked, f"{self._now}/{self._ticks[self._now]}"))
 
     def _random(self, *about: object) -> Random:
         return Random(f"{self._case.scenario.seed}/{about}")
@@ -138,7 +148,10 @@ class Host:
     def _serve_until(self, *end: int) -> None:
         """Process everything that comes before a time and rank."""
         while True:
-            clock, venue = (max(self._running.due, self._now), CLOCK), (self._exchange.due, VENUE)
+            clock, venue = (
+                (max(min(self._running.due, self._follower.due), self._now), CLOCK),
+                (self._exchange.due, VENUE),
+            )
             due = min(clock, venue, self._pending[0][:2] if self._pending else clock)
             if due >= end:
                 break
@@ -146,8 +159,7 @@ class Host:
             if due == venue:
                 self._from_venue(self._exchange.on_time(due[0]))
             elif due == clock:
-                self._process(clock_tick(self._book.name, self._now, 0))
-                assert self._running.due > self._now, "a clock tick left the book due"
+                self._tick()
             else:
                 self._process(heappop(self._pending)[-1])
         self._now = end[0]
@@ -159,11 +171,14 @@ class Host:
             self._from_venue(self._exchange.on_funding(event))
         entry = replace(event, book=self._book.name, seq=next(self._seqs))
         self.events.append(entry)
-        answers = list(self._running.process([entry]))
+        answers = self._running.process(entry)
         self.events += answers
         for answer in answers:
             if react := self._reactions.get(type(answer)):
                 react(answer)
+        self._follower.feed([entry])
+        for answer in self._follower.answers(self._now):
+            self._process(answer)
 
     def _on_changed(self, event: BookChanged) -> None:
         self._book, saved = book_of(event.settings), self._exchange.snapshot()
@@ -228,7 +243,7 @@ class Host:
             }
             self._push(self._input(PositionAdjusted, release.id, reason="write_off", **terms), VENUE)
 
-    # Voters and models
+    # Voters
 
     def _on_question(self, asked: QuestionAsked) -> None:
         for request in asked.requests():
@@ -273,22 +288,6 @@ class Host:
         later = next(getattr(last, name) for name in ("close", "price", "bid") if hasattr(last, name))
         is_wrong = request.model == "bad" or (request.model == "fickle" and self._now > self._case.time(0.7))
         return "BUY" if (later > price) != (is_wrong and not is_shared) else "SELL"
-
-    def _predict(self, bar: BarClosed) -> None:
-        """Answer for the book's `@model`, which sometimes falls silent, has no features, or fails."""
-        code = model_of(self._book)
-        if code is None:
-            return
-        random = self._random("model", bar.key, bar.occurred_at // bar.interval_ns // 4)
-        fields: dict[str, Any] = {"key": bar.key, "cause": bar.id, "model_sha256": model_sha256(self._book, code)}
-        luck, position = random.random(), random.choice((None, -1.0, -0.4, 0.0, 0.5, 1.0, 1.0))
-        if luck < 0.02:
-            self._push(self._input(PredictionFailed, bar.id, error="it broke", **fields), OTHER)
-        elif luck > 0.1:
-            expires_at = self._now + bar.interval_ns * 3 // 2
-            self._push(
-                self._input(PositionPredicted, bar.id, position=position, expires_at=expires_at, **fields), OTHER
-            )
 
     # The operator
 

@@ -1,4 +1,4 @@
-"""The recorded books: hostile markets, each with a random choice of the desk's options and of outside events.
+"""Mixed books: hostile markets, each with a random choice of the desk's options and of outside events.
 
 Every option draws from its own generator, so adding one changes only the books that get it.
 """
@@ -28,21 +28,14 @@ from quorum.schemas.events.lessons import ReviewRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from tests.recorded import files
+from tests.fuzz import mixed_files as files
 from tests.simulation import edits, hostile
 from tests.simulation.breakers import with_breakers
 from tests.simulation.changing import SPARE
 from tests.simulation.hostile import START, Scenario
 from tests.simulation.pretrade import with_checks
 
-BOOKS = range(200)
 MAX_ROWS = 700
-RESEEDED = (
-    1, 4, 9, 14, 18, 24, 25, 26, 27, 33, 42, 43, 44, 54, 55, 68, 79, 84, 85, 87, 91, 94, 95, 100, 104, 106, 108,
-    109, 110, 114, 117, 124, 126, 131, 132, 136, 141, 142, 143, 152, 155, 156, 157, 163, 164, 167, 169, 176, 179,
-    181, 184, 185, 188, 194,
-)  # fmt: skip
-"""Books that use a second seed, because nothing was filled with their first."""
 OPERATOR_KEY = Ed25519PrivateKey.from_private_bytes(bytes(32))
 REPLACES = {"good": "m0", "fickle": "m1", "bad": "m2"}
 """Candidates of a rollout, and the voters that they may replace."""
@@ -65,7 +58,7 @@ SOURCES = ("wire", "ann", "bob", "w\u0456re")
 
 @dataclass
 class Case:
-    """A recorded book, with all inputs that do not depend on what it does."""
+    """A mixed book, with all inputs that do not depend on what it does."""
 
     scenario: Scenario
     inputs: list[Event] = field(default_factory=list)
@@ -107,7 +100,7 @@ class Case:
 
 
 def _basics(case: Case, random: Random) -> None:
-    """Set what the hostile books leave to defaults, so that a new default does not change a digest."""
+    """Fit the times that the hostile books leave to defaults to the length of a bar."""
     minutes = case.bar_min
     case.set(
         {
@@ -186,10 +179,6 @@ def _more_checks(case: Case, random: Random) -> None:
 
 def _own_rule(case: Case, random: Random) -> None:
     case.set({"strategy.rule": random.choice(files.RULES if case.bar_min == 1 else files.ANY_BARS)})
-
-
-def _model(case: Case, _: Random) -> None:
-    case.set({"strategy.rule": files.MODEL})
 
 
 def _risk_file(case: Case, random: Random) -> None:
@@ -318,7 +307,6 @@ OPTIONS: tuple[Option, ...] = (
     ("manual", 0.3, _simulated(hostile.with_manual_trades), ("routing",)),
     ("rule", 0.25, _own_rule, ("lessons",)),
     ("exits", 0.3, _simulated(hostile.with_exits), ("lessons",)),
-    ("model", 0.1, _model, ("lessons", "rule")),
     ("breakers", 0.3, _simulated(with_breakers), ("lessons",)),
     ("checks", 0.2, _simulated(with_checks), ("lessons",)),
     ("more-checks", 0.15, _more_checks, ("lessons",)),
@@ -332,14 +320,13 @@ OPTIONS: tuple[Option, ...] = (
     ("write-offs", 0.05, _write_offs, ()),
     ("faulty-venue", 0.25, _faulty_venue, ("lessons",)),
     ("changes", 0.25, _changes, ("daily",)),
-    ("restarts", 0.6, _restarts, ()),
+    ("restarts", 1.0, _restarts, ()),
 )
 """Name, share of the books that get it, function, and the options that rule it out."""
 
 
-def case_of(number: int) -> Case:
-    """Return a recorded book."""
-    seed = number + 1000 * (number in RESEEDED)
+def case_of(seed: int) -> Case:
+    """Return a mixed book."""
     scenario = hostile.scenario_of(seed)
     case = Case(scenario._replace(frame=scenario.frame.cut(0, MAX_ROWS)))
     case.options += ["daily"] * (case.bar_min > 1) + ["no-voters"] * (not case.book.asked)
@@ -379,7 +366,7 @@ VALUES: dict[str, tuple[Any, ...]] = {
     "currency": ("USD", "USDT"),
     "venue.latency_ms": (0, 5_000),
 }
-"""What a change may set. It is not `edits.ONE_OF`, which grows with the settings and would change the digests."""
+"""What a change may set."""
 
 
 def changed(case: Case, book: Book, random: Random) -> Book:

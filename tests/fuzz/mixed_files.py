@@ -1,11 +1,9 @@
-"""The users' Python files that recorded books contain."""
+"""The users' Python files that mixed books contain."""
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from quorum.schemas.book.code import Code
-from tests.simulation import edits, hostile
+from tests.simulation import edits
 from tests.strategies.rules import EVERYTHING, rule_file
 
 ALTERNATING = rule_file("return (LONG, FLAT, LONG, SHORT, FLAT)[int(bar.time / 86_400) % 5]")
@@ -24,7 +22,6 @@ RULES = (
 )
 ANY_BARS = tuple(code for code in RULES if "5m" not in code.source)
 """Rules that also run on daily bars."""
-MODEL = replace(Code.of("model.py", "# The desk never runs a model's file; the host makes up its answers."), files=())
 _RISK = """
 from quorum import Cap, Halt, breaker, risk_check
 
@@ -41,4 +38,3 @@ RISK_FILES = (
     Code.of("limits.py", _RISK.format("0 if account.hour % 1 < 0.3 else 3000", None)),
     Code.of("limits.py", _RISK.format("3000 / (int(account.hour) - 1)", 1)),
 )
-ALL = (ALTERNATING, hostile.RESIZING, *RULES, *RISK_FILES)

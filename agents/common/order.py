@@ -42,4 +42,3 @@ TOO_SMALL_ALONE = "too small to trade alone"
 """An executor cancels a triggered stop or target with this reason to have the whole position closed in one order."""
 NOT_RESTING = "the stop that it replaces has triggered or ended"
 SIGN: dict[Side, int] = {"buy": 1, "sell": -1}
-OTHER: dict[Side, Side] = {"buy": "sell", "sell": "buy"}

@@ -96,7 +96,7 @@ class Portfolio:
         return [
             each
             for each in self._order
-            if each.market.priced_at >= oldest and each.instrument.is_member(desk.now)
+            if self._inputs.priced_at(each) >= oldest and each.instrument.is_member(desk.now)
             if not (each.instrument.kept_flat or is_delisted(each) or 0 < each.instrument.closes_at <= desk.now)
             if self._inputs.indicators.are_ready(arguments, each.index)
         ]

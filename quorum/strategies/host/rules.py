@@ -134,19 +134,27 @@ class Rule:
         holding, ending = self._holding, self._holding.ending
         if ending != memory.ending:
             sides = {leg.side for leg in holding.goal.adds} | {holding.goal.side}
+            ended = self._side_before_manual_trade() if ending.why == "manual" else ending.side
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
             ]
             is_final = not self._definition.reenters and ending.why in ("stop", "take-profit", "time limit", "exit")
             is_final |= ending.why in ("refused", "manual") and self._desk.book.strategy.mode == "advisory"
             if not memory.standing:
-                memory.locked = ending.side if is_final else 0
+                memory.locked = ended if is_final else 0
                 memory.must_state |= self._desk.awaits_answers
                 memory.minutes, memory.until = 0.0, 0
         if holding.goal.timed_side not in (0, holding.goal.side):
             memory.minutes, memory.until = 0.0, 0
         memory.ending, memory.filled_at, memory.has_traded = ending, holding.filled_at, True
         self._set_last()
+
+    def _side_before_manual_trade(self) -> int:
+        """Return the side that the rule was on. Its target may name only the stop entry that would reverse that."""
+        memory, stated = self.memory, self._holding.ending.side
+        if any(each.want.trigger for each in memory.standing):
+            return sign(memory.last) or stated
+        return stated if memory.standing or memory.locked or memory.last else 0
 
     def _count_bar(self) -> bool:
         """Return whether an order lapses with this bar."""
@@ -202,7 +210,7 @@ class Rule:
         """
         own, before = self.memory, old.memory
         side, rests = sign(before.last), any(x.want.limit or x.want.trigger for x in (*own.standing, *before.standing))
-        if own.turned_at > before.turned_at > 0 and own.turned_from == side and not (rests or before.locked):
+        if own.turned_at > before.turned_at and own.turned_from == side and not (rests or before.locked):
             own.must_state, own.ending = True, self._holding.ending
             return False
         early_s = self._holding.clock.age(own.turned_at, before.turned_at) // NS_PER_S
@@ -227,9 +235,8 @@ class Rule:
         for want in wants:
             if not -1.0 <= want.position <= 1.0:
                 raise AnswerError(f"the rule returned {want.position} as its position, which must be from -1 to 1")
-        if not any(want.position * memory.locked > 0.0 for want in wants):
-            memory.locked = 0
-        elif not (wants := [want for want in wants if want.position * memory.locked < 0.0]):
+        wants = self._unlocked(wants) if memory.locked else wants
+        if memory.locked and not wants:
             return None
         if not self._holding.is_shortable and any(want.position < 0.0 for want in wants):
             wants, note = [want for want in wants if want.position > 0.0] or [Want(0.0)], NOT_SHORTABLE
@@ -248,6 +255,16 @@ class Rule:
             until = self._holding.clock.after(self._desk.now, ceil(minutes * NS_PER_MIN)) if minutes else 0
             memory.minutes, memory.until = minutes, min(until, LATEST_NS - 1)
         return self._target(as_name(wants[0].reason) if wants and wants[0].reason else note)
+
+    def _unlocked(self, wants: list[Want]) -> list[Want]:
+        """Return what the lock leaves of an answer. One without the locked side lifts the lock."""
+        memory, sides = self.memory, {sign(want.position) for want in wants}
+        if memory.ending.why == "manual" and sides & {memory.locked, memory.ending.side}:
+            return []  # an operator has ended both sides of a breakout or of a reversal
+        if memory.locked in sides:
+            return [want for want in wants if want.position * memory.locked < 0.0]
+        memory.locked = 0
+        return wants
 
     def _oriented(self, wants: list[Want]) -> list[Standing]:
         """Decide which limit orders are exits, and how long each order rests.

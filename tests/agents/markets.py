@@ -165,7 +165,7 @@ def books(draw: st.DrawFn, market: Market) -> Book:
             "max_position_pct": draw(st.sampled_from([25.0, 90.0])),
             "max_exposure_pct": draw(st.sampled_from([30.0, 150.0])),
             "max_orders_per_day": maybe(2),
-            "confirm_above_notional": maybe(8_000.0),
+            "confirm_above_notional": maybe(100.0, 8_000.0),
             "max_price_age_s": draw(st.sampled_from([1, 300, 100_000])),
         },
         breakers=breakers,

@@ -9,7 +9,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from quorum.agents.common.order import Status
+from quorum.agents.common.order import TRANSITIONS, Status
 from quorum.agents.orders.answers import MAX_ENDED
 from quorum.agents.state.trading import Orders
 from quorum.schemas.base import Event
@@ -68,16 +68,13 @@ def complaints(answers: list[Event]) -> list[str]:
 
 
 @pytest.mark.parametrize(("status", "kind"), list(product(get_args(Status), VENUE)))
-def test_an_order_that_has_ended_may_still_fill_but_other_answers_raise_an_alert(
-    status: Status, kind: type[Event]
-) -> None:
+def test_an_order_follows_the_transition_table_or_raises_an_alert(status: Status, kind: type[Event]) -> None:
     scene = order_scene()
     order = enter(scene)["entry"]
     bring_to(scene, order, status)
     held, broken = scene.held(), complaints(scene.send(venue_event(kind, order)))
     assert is_working(scene, order) == (status in OPEN and kind in (OrderAccepted, OrderFilled))
-    may_come_late = OrderAccepted if status == "filled" else OrderFilled
-    assert len(broken) == (status not in OPEN and kind is not may_come_late)
+    assert len(broken) == (status not in OPEN and (status, kind) not in TRANSITIONS)
     if kind is OrderFilled:
         assert scene.held() == held + 1, "money moved all the same"
         assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}, "and is protected"

@@ -58,7 +58,11 @@ class Ledger:
 
 
 def account_scene() -> Scene:
-    book = make_book([{"id": key, "multiplier": m} for key, m in MULTIPLIERS.items()], models=0, mark_every_min=1)
+    book = make_book(
+        [{"id": key, "multiplier": m, "lot_size": "0.0001"} for key, m in MULTIPLIERS.items()],
+        models=0,
+        mark_every_min=1,
+    )
     scene = Scene(book)
     scene.send(clock(0), bar(0.1, 100.0), bar(0.1, 100.0, key=ETH))
     return scene

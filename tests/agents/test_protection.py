@@ -155,7 +155,7 @@ def test_a_fill_after_the_cancel_is_booked_and_protected(first: str, stop_is_gon
     answers = scene.send(filled(orders["entry"], 100, "5", number=1))
     assert scene.held() == Decimal(first) + 5
     assert working(scene, "stop", "target") == {"stop": "sell", "target": "sell"}
-    assert all_of(AlertRaised, answers) == []
+    assert "filled after its end" in only(AlertRaised, answers).text
 
 
 # Orders that the venue ends

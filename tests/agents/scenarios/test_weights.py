@@ -79,7 +79,7 @@ def test_it_waits_for_a_late_bar_but_not_for_ever() -> None:
     assert scene.send(bar(1, 100.0, observed_at=at(1.01)), clock(1.02)) == []
     assert only(WeightsWanted, scene.send(bar(1, 90.0, key=ETH, observed_at=at(1.03)))).weights == {ETH: 0.09}
     assert scene.send(bar(2, 100.0, observed_at=at(2.01)), clock(2.05)) == []
-    assert only(WeightsWanted, scene.send(clock(2.06))).weights == {ETH: 0.09}
+    assert only(WeightsWanted, scene.send(clock(2.08))).weights == {ETH: 0.09}
 
 
 def test_windows_stay_aligned_when_a_bar_is_missing() -> None:
@@ -154,8 +154,9 @@ def test_a_sale_that_the_venue_refuses_is_tried_again_and_still_pays() -> None:
 
 def test_new_weights_with_every_bar_do_not_starve_the_purchases() -> None:
     scene = scene_of('return {"BTC": (x := day.held.get("BTC", 1.25) - 0.25), "ETH": 1 - x}', terms='every="bar"')
-    for minute in range(1, 4):
-        fill_all(scene, step(scene, minute))
+    for minute in range(1, 4):  # as in a replay, each fill comes with the next bar
+        scene.record(*(filled(order, 100, minutes=minute) for order in all_of(OrderRequested, scene.emitted)[-1:]))
+        step(scene, minute)
     assert orders(scene.emitted) == ["buy 1000 BTC", "sell 250 BTC", "sell 250 BTC", "buy 250 ETH"]
 
 
@@ -172,8 +173,9 @@ def test_a_lower_weight_cancels_an_entry_but_a_higher_price_does_not(bought: int
     entry = only(OrderRequested, step(scene, 1))
     scene.send(filled(entry, 100, str(bought)))
     assert not cancels(step(scene, 2, 101))
-    assert cancels(step(scene, 3, eth=99)) == {entry.id}
-    assert orders(scene.send(canceled(entry), clock(3.1))) == then
+    answers = step(scene, 3, eth=99)
+    assert cancels(answers) == {entry.id}
+    assert orders(answers + scene.send(canceled(entry), clock(3.1))) == then
 
 
 @pytest.mark.parametrize("mode", ["advisory", "consensus"])
@@ -314,7 +316,7 @@ def test_invalid_weights_say_what_is_wrong_and_cause_no_order(answer: str, error
     assert orders(scene.emitted) == []
 
 
-def test_a_failed_portfolio_keeps_its_indicators() -> None:
+def test_a_failed_portfolio_keeps_its_indicators_and_is_called_with_the_next_bar() -> None:
     scene = scene_of('return {"BTC": 1 / gain}', 'gain=(close - sma(2)).of("BTC")')
     step(scene, 1, 92)
     with pytest.raises(ZeroDivisionError):

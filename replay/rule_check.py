@@ -62,15 +62,15 @@ def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) ->
     entries = [turn for turn in turns if any(_sides(turn))] or turns
     times = sorted({entries[i].observed_at for i in (0, len(entries) // 4, len(entries) // 2)})
     cuts = np.searchsorted(market.observed_at, times, "right").tolist()
-    restarts = {*range(cuts[0], cuts[0] + RESTARTS), *range(1, len(market), len(market) // RESTARTS + 1)}
-    advice = "after a restart; keep its state in a parameter, not in a global"
-    _compare(code, whole, trial.replayed(market, restarts), advice)
-    yield "restarts", f"the same answers across {sum(row < len(market) for row in restarts)} snapshots and restarts"
     for at, cut in zip(times, cuts, strict=True):
         for frame in (market.cut(0, cut), _altered(market.cut(0, cut + FUTURE_EVENTS), cut)):
             found = _until(trial.replayed(frame), at)
             _compare(code, _until(whole, at), found, "if later prices change; do not trade it")
     yield "look-ahead", f"none found: {2 * len(cuts)} truncated and altered futures left the past unchanged"
+    restarts = {*range(cuts[0], cuts[0] + RESTARTS), *range(1, len(market), len(market) // RESTARTS + 1)}
+    advice = "after a restart; keep its state in a parameter, not in a global"
+    _compare(code, whole, trial.replayed(market, restarts), advice)
+    yield "restarts", f"the same answers across {sum(row < len(market) for row in restarts)} snapshots and restarts"
     yield "speed", f"{rate:,.0f} market events/s, with its trades"
     if model_of(book):
         yield "note", "No check can tell whether the model was trained on the period that you replay."

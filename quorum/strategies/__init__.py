@@ -1,1 +1,1 @@
-"""Users' strategy files: checked for purity, loaded and compiled. Also the rules that come with Quorum."""
+"""Users' strategy files: loaded if trusted, and run beside the desk. Also the rules that come with Quorum."""

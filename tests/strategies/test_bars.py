@@ -3,29 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import groupby
+from itertools import groupby, pairwise
+from operator import attrgetter
 
-import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from quorum.agents.common import records as f
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.series import bars as b
-from quorum.agents.series.graph import ALL, Graph, Input, Node
+from quorum.agents.step import step
+from quorum.indicators import across, close
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.strategies.host.inputs import Parameters
+from quorum.strategies.host.playback import Playback
 from tests.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade
 
 
 def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> list[tuple[float, ...]]:
     """Return the longest bars: open, high, low, close, volume, opening minute, instrument, index of the event."""
-    graph = Graph((Node("table", "table", 0, (Input(0, ALL),) * in_step),), (), timeframes, 2, ())
-    frame, forming = Frame.of_events(events, (BTC, ETH)), np.zeros((1 + len(timeframes), 2, b.FORMING_WIDTH))
-    bars = graph.closed_bars(frame, 0, len(events), forming)
-    bars[:, b.TIME] = (bars[:, b.TIME] - T0 // NS_PER_S) / 60
-    return [tuple(each[: b.STEP]) for each in bars.tolist() if each[b.TIMEFRAME] == len(timeframes) - 1]
+    book = make_book((BTC, ETH) if in_step else (BTC,), 0, features={"bar_s": timeframes[0]})
+    playback = Playback(book, Parameters({"closes": across(close) if in_step else close}, timeframes[-1]))
+    frame, found = Frame.of_events(events, playback.desk.instruments), []
+    cuts = [i + 1 for i in range(len(events)) if not (in_step and events[i].observed_at in frame.observed_at[i + 1 :])]
+    for lo, hi in pairwise([0, *cuts]):
+        for each in playback.play([frame.cut(lo, hi)]):
+            found.append((*each[:5], (each.time - T0 // NS_PER_S) / 60, each.instrument, hi - 1))
+    return found
 
 
 def test_trades_build_a_bar_that_the_first_later_trade_closes() -> None:
@@ -60,7 +65,7 @@ def test_a_week_closes_on_sunday_night() -> None:
 def test_a_missing_bar_repeats_the_last_close_and_never_shows_a_later_one() -> None:
     events = [bar(1, 1), bar(1, 10, key=ETH), bar(2, 2), bar(3, 30, key=ETH), bar(3, 3)]
     found = [(each[b.ROW], each[b.CLOSE], each[b.VOLUME]) for each in closed(events, 60, in_step=True)]
-    assert found == [(1, 1, 1), (1, 10, 1), (3, 2, 1), (3, 10, 0), (4, 3, 1), (4, 30, 1)]
+    assert found == [(1, 1, 1), (1, 10, 1), (2, 2, 1), (2, 10, 0), (4, 30, 1), (4, 3, 1)]
 
 
 @pytest.mark.slow
@@ -77,7 +82,8 @@ def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_featu
     assert closed(events, 60, 300) == closed(events, 300) == expected
     from_parts, from_bars = (Desk(make_book(features={"bar_s": 300})) for _ in range(2))
     for event in events:
-        from_parts.apply(event)
+        step(from_parts, event)
     for _, high, low, close, _, start, _, _ in expected:
-        from_bars.apply(bar(start + 5, close, high, low, interval_s=300))
-    assert (from_parts.market.state.rows[0, : f.FORMING] == from_bars.market.state.rows[0, : f.FORMING]).all()
+        step(from_bars, bar(start + 5, close, high, low, interval_s=300))
+    measured = attrgetter("bars", "close", "atr", "variance", "ema_fast", "ema_slow", "gain", "loss", "peak")
+    assert measured(from_parts.listed[0].market) == measured(from_bars.listed[0].market)

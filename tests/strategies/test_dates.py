@@ -2,23 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import numpy as np
 import pytest
 
 from quorum.agents.common.calendar import calendar_of
-from quorum.agents.series import bars as b
-from quorum.agents.series.dates import FIELDS, Dates
-from quorum.agents.series.define import Bar, indicator, seconds_of
-from quorum.agents.series.evaluate import SHOWN, Interpreter
-from quorum.agents.series.graph import table_graph
-from quorum.agents.series.loading import graph_of
+from quorum.agents.series.dates import BarMaker
+from quorum.agents.series.define import Bar, seconds_of
+from quorum.agents.state.trading import Candle
 from quorum.schemas.book.hours import TradingHours
-from quorum.strategies.compile import Compiled
-from quorum.strategies.load import load
-from tests.strategies.rules import rule_file
-from tests.strategies.test_equal import book_with
 
 NEW_YORK = calendar_of(
     TradingHours(
@@ -48,29 +39,6 @@ CALENDARS = NEW_YORK, SYDNEY, None
     ],
 )
 def test_the_fields_follow_the_calendar(k: int, opened: str, length: str, expected: tuple[float, ...]) -> None:
-    bars = np.zeros((1, b.WIDTH))
-    bars[0, b.TIME], bars[0, b.INSTRUMENT] = np.datetime64(opened, "s").astype(int), k
-    assert tuple(Dates(CALENDARS, [seconds_of(length)])(bars)[0]) == expected
-
-
-@pytest.mark.parametrize("field", ["close", *FIELDS])
-def test_they_are_computed_only_for_a_file_that_names_one(field: str) -> None:
-    code = rule_file(f"return bar.{field} > 0")
-    assert graph_of(book_with(code), code, load(code)).reads_dates == (field != "close")
-
-
-@indicator
-def mixed(bar: Bar, last: float) -> float:
-    flags = 0.5 * bar.is_last_of_week + 0.25 * bar.is_last_of_month + bar.days_to_next_session / 32
-    return bar.month + 16.0 * bar.day + 1e3 * bar.minutes_since_open + 1e7 * bar.minutes_to_close + flags
-
-
-@pytest.mark.slow
-def test_compiled_code_sees_the_same() -> None:
-    graph, n = replace(table_graph({"all": mixed()}, "abc", 3600), calendars=CALENDARS), np.arange(2000)
-    bars, compiled = np.zeros((len(n), b.WIDTH)), Compiled(graph)
-    bars[:, b.TIME], bars[:, b.INSTRUMENT], bars[:, b.STEP] = (474_000 + n) * 3600, n % 3, n
-    assert not compiled.compile()
-    for evaluate in (compiled, Interpreter(graph)):
-        found = evaluate(bars, graph.initial()).table[:, SHOWN]
-        np.testing.assert_array_equal(found, graph.dates(bars) @ (1, 16, 1e3, 1e7, 0.5, 0.25, 1 / 32))
+    start, length_s = int(np.datetime64(opened, "s").astype(int)), seconds_of(length)
+    bar = BarMaker(k, CALENDARS[k], length_s).make(Candle(start, start + length_s, 1.0, 1.0, 1.0, 1.0, 1.0))
+    assert bar[Bar._fields.index("month") :] == expected

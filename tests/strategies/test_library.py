@@ -1,4 +1,4 @@
-"""Every indicator and rule that comes with Quorum is documented, works, and compiles to the same bits."""
+"""Every indicator and rule that comes with Quorum is documented and works."""
 
 from __future__ import annotations
 
@@ -11,25 +11,23 @@ import pytest
 
 from benchmarks.pictures import drawn
 from quorum import indicators as ta
-from quorum.agents.common.frame import Floats
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.desk import Desk
-from quorum.agents.series import bars as b
-from quorum.agents.series.define import Definition
-from quorum.agents.series.evaluate import BAR, SHOWN, WANTED, Interpreter, Runtime
-from quorum.agents.series.graph import rule_graph, settings_of, table_graph, with_settings
-from quorum.agents.series.loading import rule_in
-from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.agents.series.define import Bar, Definition
+from quorum.agents.series.graph import Graph, settings_of, with_settings
+from quorum.agents.series.streaming import Indicators
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
-from quorum.strategies.compile import Compiled
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.inputs import Parameters
+from quorum.strategies.host.loading import load_file, rule_in
+from quorum.strategies.host.playback import Playback
 from quorum.strategies.library import library
-from quorum.strategies.load import load
+from tests.agents.builders import BTC, bar
 from tests.agents.indicators.charts import chart
-from tests.replay.market import IDS, Market
+from tests.replay.market import IDS, Market, engine_of
 from tests.replay.memorylog import MemoryLog
+from tests.strategies.rules import rule_book
 
 DOCS = (Path(__file__).parents[2] / "docs/indicators.md").read_text("utf-8")
 DEFINED = {name: each for name in ta.__all__ if isinstance(each := getattr(ta, name), Definition)}
@@ -47,23 +45,33 @@ def example(name: str) -> Any:
 EXAMPLES = {name: example(name) for name in DEFINED if name not in ("across", "series", "window")}
 
 
-def in_step(*charts: Floats) -> Floats:
-    bars = np.zeros((len(charts[0]), len(charts), b.WIDTH))
-    for k, each in enumerate(charts):
-        bars[:, k, : b.TIME + 1], bars[:, k, b.INSTRUMENT], bars[:, k, b.STEP] = each, k, np.arange(len(each))
-    return bars.reshape(-1, b.WIDTH)
+def last_values(series: dict[str, Any], instruments: Any, *charts: Floats, restarts: bool = False) -> list[list[float]]:
+    """Return the values of some series after these charts, for each of their instruments."""
+    graph = Graph(instruments, 60)
+    read, own = [graph.number(name, each, 0) for name, each in series.items()], range(len(charts))
+    indicators = Indicators(graph)
+    for n, rows in enumerate(np.stack(charts, 1).tolist()):
+        indicators.update([(0, k, Bar(*[*row, row[-1] % 86_400 / 3_600, 0, k])) for k, row in enumerate(rows)])
+        if restarts and n % 100 == 7:
+            before, indicators = indicators, Indicators(graph)
+            for k in own:
+                indicators.restore(k, before.saved(k))
+    return [[indicators.values[indicators.slot(each, k)] for each in read] for k in own]
 
 
-def wanted(name: str, settings: dict[str, float], *charts: Floats, bar_s: int = 60) -> list[float]:
-    """Return the position that a rule wants in the first instrument after each bar."""
-    code = library()[name]
-    graph = rule_graph(rule_in(code, load(code)), settings, IDS[: len(charts)], bar_s)
-    results = Interpreter(graph)(in_step(*charts), graph.initial())
-    assert not results.failure
-    positions = np.zeros(len(charts[0]))
-    for row in results.table[results.table[:, BAR] % len(charts) == 0]:
-        positions[int(row[BAR]) // len(charts) :] = row[WANTED]
-    return list(positions)
+def wanted(name: str, settings: dict[str, float], closes: list[float]) -> list[float]:
+    """Return the position that a rule wants after each bar."""
+    book = rule_book(code := library()[name], strategy={"with": settings})
+    rule, positions = rule_in(code, load_file(code)), [0.0]
+    playback = Playback(book, Parameters.of(rule, book))
+    inputs, indicators = playback.inputs, playback.inputs.indicators
+    read = indicators.reader([indicators.place(each, 0) for each in inputs.arguments.values()], is_users=True)
+    for each in playback.play([Frame.of_events([bar(n, close) for n, close in enumerate(closes, 1)], (BTC,))]):
+        answer = (
+            rule.function(each, positions[-1], *read(indicators.values)) if indicators.are_ready(inputs.read, 0) else 0
+        )
+        positions.append(getattr(answer, "position", answer))
+    return positions
 
 
 def test_the_docs_name_every_indicator_and_rule() -> None:
@@ -74,7 +82,7 @@ def test_the_examples_in_the_docs_load() -> None:
     sources = re.findall(r"```python\n(.*?)```", DOCS, re.DOTALL)
     assert sources
     for code in (Code.of("mine.py", source) for source in sources):
-        assert rule_graph(rule_in(code, load(code)), {}, IDS, 60).shown
+        assert Host(Desk(rule_book(code, IDS))).strategy
 
 
 @pytest.mark.slow
@@ -88,29 +96,24 @@ def test_negative_settings_are_refused(name: str) -> None:
     for setting in settings_of(EXAMPLES[name], "x").keys() - {"x.over"}:
         series = with_settings(ta.window(1, EXAMPLES[name]), {f"of{setting[1:]}": -1})
         with pytest.raises(ValueError, match="must be"):
-            table_graph({name: series}, IDS, 60)
+            Graph(IDS, 60).argument(name, series, 0)
 
 
-@pytest.mark.nightly
-def test_every_indicator_compiles_to_the_same_bits() -> None:
-    graph = table_graph(EXAMPLES | {"score": ta.confluence(a=ta.cmf(), b=(ta.zscore(), 2))}, IDS, 60)
-    market = Market(1, minutes=1_600)
-    bars = in_step(
-        *(np.column_stack([market.values[:, :5], market.number / 1e9])[market.instrument == k][:1_400] for k in (0, 1))
-    )
-    compiled, fast, plain = Compiled(graph), graph.initial(), graph.initial()
-    assert compiled.compile() == ""
-    del compiled._interpreter  # no falling back
-    expected = Interpreter(graph)(bars, plain)
-    assert np.isfinite(expected.table[-1, SHOWN:]).all()
-    np.testing.assert_array_equal(compiled(bars, fast).table, expected.table)
-    np.testing.assert_array_equal(fast, plain)
+@pytest.mark.slow
+def test_every_indicator_gets_a_value_and_keeps_its_bits_across_restarts() -> None:
+    series, market = EXAMPLES | {"score": ta.confluence(a=ta.cmf(), b=(ta.zscore(), 2))}, Market(1, minutes=1_600)
+    charts = [
+        np.column_stack([market.values[:, :5], market.number / 1e9])[market.instrument == k][:1_400] for k in (0, 1)
+    ]
+    expected = last_values(series, IDS, *charts)
+    assert np.isfinite(expected).all()
+    assert last_values(series, IDS, *charts, restarts=True) == expected
 
 
 def test_instruments_are_ranked_averaged_and_paired() -> None:
-    graph = table_graph({"rank": ta.rank(ta.close), "mean": ta.market_mean(ta.close), "other": ta.other()}, "abcd", 60)
-    table = Interpreter(graph)(in_step(chart(2), chart(5), chart(2)), graph.initial()).table
-    np.testing.assert_array_equal(table[:, SHOWN:], [[2, 3, 5], [1, 3, 2], [2, 3, np.nan]])
+    series = {"rank": ta.rank(ta.close), "mean": ta.market_mean(ta.close), "other": ta.other()}
+    table = last_values(series, "abcd", chart(2), chart(5), chart(2))
+    np.testing.assert_array_equal(table, [[2, 3, 5], [1, 3, 2], [2, 3, np.nan]])
 
 
 @pytest.mark.parametrize(
@@ -127,15 +130,13 @@ def test_instruments_are_ranked_averaged_and_paired() -> None:
     ],
 )
 def test_a_rule_does_what_it_says(name: str, settings: Any, closes: list[float], positions: list[int]) -> None:
-    assert wanted(name, settings, chart(*closes))[-len(positions) :] == positions
+    assert wanted(name, settings, closes)[-len(positions) :] == positions
 
 
 def test_the_log_explains_a_score_with_the_weights_of_the_book() -> None:
     strategy = {"rule": library()["smart_money"], "with": {"score.structure.weight": 4}}
     book, log = parse_book({"name": "test", "instruments": [{"id": IDS[0]}], "strategy": strategy}), MemoryLog()
-    engine = Engine(
-        Desk(book, Runtime(load)), SimulatedExchange(book), ReplayGateway(book, RecordedVerdicts(), {}), log
-    )
+    engine = engine_of(book, log)
     list(engine.run(Market(1, instruments=1).frames(), []))
     reason = b"wants long: score 0.625 (bullish: structure +0.50, order block +0.12; neutral: sweep, gap, amd)"
     assert any(reason in line for line in log.lines["signals"])

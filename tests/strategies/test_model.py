@@ -13,20 +13,16 @@ from quorum import features
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.replay.audit.run import audit
-from quorum.replay.cassette.gateway import ReplayGateway
-from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.research.experiments.sweep_runner import TABLE
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
-from quorum.schemas.errors import BookError, DivergedError, StoppedError
+from quorum.schemas.errors import BookError, DivergedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.book.files import load_book
-from quorum.strategies.model import predictor_of
-from quorum.strategies.model.define import model_in
-from quorum.strategies.runtime import REPLAY
+from quorum.strategies.host.errors import AnswerError
+from quorum.strategies.host.host import Host
 from tests.cli.commands import quorum, refusal
+from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
 from tests.strategies.models import BTC, ETH, first_rows, write_model
 
@@ -41,11 +37,6 @@ def wanted(bar, last, strength=rsi(14), size=1.0):
 """
 
 
-def engine_of(book: Book, log: MemoryLog) -> Engine:
-    gateway = ReplayGateway(book, RecordedVerdicts(), {})
-    return Engine(Desk(book, REPLAY), SimulatedExchange(book), gateway, log, predictor=predictor_of(book))
-
-
 def replayed(book: Book, frames: Iterable[Frame]) -> dict[str, list[bytes]]:
     log = MemoryLog()
     list(engine_of(book, log).run(frames))
@@ -58,7 +49,7 @@ def test_a_model_trades_like_the_same_rule(tmp_path: Path) -> None:
     def fills() -> list[object]:
         book = load_book(path)
         log = replayed(book, [first_rows(book, 900)])
-        assert any(b"its stop or target" in line for line in log["signals"])
+        assert any(b"its stop has closed" in line for line in log["signals"])
         return [(x.side, x.price, x.quantity) for x in map(decode, log["journal"]) if isinstance(x, OrderFilled)]
 
     of_model = fills()
@@ -83,7 +74,7 @@ def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
 
     log.derived = stop_at_an_order  # type: ignore[method-assign]
     next(first.run([frame.cut(0, 400)]))
-    assert first.rows < 399, "the model is ahead of the desk"
+    assert first.rows < 399
     second.restore(first.checkpoint())
     list(second.run([frame.cut(second.rows, 399), frame.cut(399, 600)]))
     assert log.lines == whole
@@ -92,27 +83,19 @@ def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        ("np.roll(bar.close, -1) > bar.close", "looks at other rows"),
-        ("np.append(np.diff(bar.close) > 0, False) & (bar.hour > 3) & (bar.hour < 3.1)", "looks at other rows"),
-        ("strength < strength.mean()", "looks at other rows"),
-        ("np.tanh((strength - strength.mean()) / strength.std())", "in a batch and failed alone"),
-        ("bar.close == bar.close.min()", "looks at other rows"),
-        ("bar.close / bar.close.max()", "looks at other rows"),
-        ("np.random.default_rng().random(len(strength))", "or is random"),
-        ("np.where(bar.hour == 3, np.nan, 1)", "03:01.* UTC: wanted returned nan as a position"),
+        ("np.where(bar.hour == 3, np.nan, 0)", "03:00.* UTC: .* returned nan as its position"),
         ("strength", "must be from -1 to 1"),
-        ("np.ones(len(strength) - 1)", r"shape \(485,\) instead of \(486,\)"),
+        ("np.ones(len(strength) - 1)", r"shape \(0,\) instead of \(1,\)"),
         ("np.ones((len(strength), 2))", "one position per row"),
         ("None", "without numbers"),
         ("['1'] * len(strength)", "without numbers"),
-        ("np.where(np.roll(strength, -1) > strength, 1e-5, 0)", "looks at other rows"),
-        ("1 / 0", "line 7: ZeroDivisionError"),
+        ("1 / 0", "division by zero"),
         ("__import__('sys').exit()", "line 7: SystemExit"),
     ],
 )
 def test_a_faulty_model_ends_a_replay_without_an_order(tmp_path: Path, answer: str, reason: str) -> None:
     book, log = load_book(write_model(tmp_path, answer)), MemoryLog()
-    with pytest.raises(StoppedError, match=reason):
+    with pytest.raises((AnswerError, ZeroDivisionError), match=reason):
         list(engine_of(book, log).run([first_rows(book, 500)]))
     assert "orders" not in log.lines
 
@@ -156,7 +139,7 @@ def test_a_file_that_differs_from_its_digest_is_not_loaded(tmp_path: Path) -> No
     book = load_book(write_model(tmp_path))
     (tmp_path / "level.txt").write_text("41")
     with pytest.raises(BookError, match="has changed"):
-        predictor_of(book)
+        Host(Desk(book))
 
 
 @pytest.mark.slow
@@ -165,12 +148,10 @@ def test_an_audit_runs_no_model_but_checks_what_came_of_its_answers(tmp_path: Pa
     result = quorum("replay", write_model(tmp_path), "--to", END, "--out", run)
     assert "was learned from earlier data" in " ".join(result.out.split()), result
     (tmp_path / "level.txt").unlink()
-    model_in.cache_clear()
-    assert any("answers of the book's @model" in each for each in audit(run).trusted)
-    assert model_in.cache_info().misses == 0
+    assert not audit(run).reran
     assert refusal("replay", run / "book.json", "--out", tmp_path / "again")
     journal = run / "log" / "journal.jsonl"
-    journal.write_text(journal.read_text().replace('"position":1.0', '"position":0.5', 1))
+    journal.write_text(journal.read_text().replace('"size":1.0', '"size":0.5', 1))
     with pytest.raises(DivergedError, match=r"signals|proposals"):
         audit(run)
 
@@ -183,35 +164,35 @@ def test_a_sweep_varies_a_models_settings(tmp_path: Path) -> None:
     assert {row["strategy.with.size"]: row["orders"] != "0" for row in rows} == {"0": False, "1": True}
 
 
-def test_training_gets_the_columns_that_the_model_gets(tmp_path: Path) -> None:
-    saved = f"len(strength) > 400 and np.save({str(tmp_path / 'seen')!r}, [*bar, strength]) or 0 * strength"
+def test_training_gets_the_columns_that_the_model_gets(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    saved = "print(*np.ravel([*bar, strength])) or 0 * strength"
     path = write_model(tmp_path, saved, strategy={"with": {"strength.period": 5}})
     book = load_book(path)
     replayed(book, [first_rows(book, 450)])
     (tmp_path / "level.txt").unlink()
     table = features(path, end=END)
-    assert np.array_equal(np.array(table.columns)[:, :445], np.load(tmp_path / "seen.npy"))
+    assert np.array_equal(np.array(table.columns)[:, :445], np.loadtxt(capsys.readouterr().out.splitlines()).T)
 
 
 @pytest.mark.slow
-def test_check_passes_a_sound_model_and_names_a_leak(tmp_path: Path) -> None:
+def test_check_passes_a_sound_model_and_names_a_random_one(tmp_path: Path) -> None:
     result = quorum("strategy", "check", write_model(tmp_path), "--events", "300")
-    assert (result.code, "none found: 286 rows" in result.out) == (0, True), result
-    result = quorum("strategy", "check", write_model(tmp_path, "strength < strength[-1]"), "--events", "300")
-    assert (result.code, "looks at other rows" in result.err) == (1, True), result
+    assert (result.code, "none found" in result.out) == (0, True), result
+    result = quorum("strategy", "check", write_model(tmp_path, "np.random.default_rng().random(1)"), "--events", "300")
+    assert (result.code, "on a second run" in result.err) == (1, True), result
 
 
 @pytest.mark.slow
 def test_check_finds_an_indicator_with_hidden_state(tmp_path: Path) -> None:
     counter = "(lambda seen: __import__('quorum').indicator(lambda bar, last: seen.append(1) or len(seen)))([])()"
     result = quorum("strategy", "check", write_model(tmp_path, feature=counter), "--events", "50")
-    assert "differ the second time" in result.err
+    assert "after a restart" in result.err
 
 
 @pytest.mark.parametrize(
     ("above", "feature", "words"),
     [
-        ("from quorum import breaker\n@breaker\ndef halt(account): pass", "close", "to a file that risk.code names"),
+        ("from quorum import breaker\n@breaker\ndef halt(account): pass", "close", "named as risk.code"),
         (
             "from quorum import indicator\ndef of(x): return indicator(lambda bar, last: x)()",
             "of(1) + of(2)",
@@ -223,3 +204,9 @@ def test_a_file_is_refused_if_part_of_it_would_be_ignored(above: str, feature: s
     book, source = write_model(tmp_path, feature=feature), tmp_path / "dip.py"
     source.write_text(f"{above}\n{source.read_text()}")
     assert words in refusal("replay", book, "--out", tmp_path / "run")
+
+
+@pytest.mark.parametrize("leak", ["np.roll(bar.close, -1) > bar.close", "strength < strength.mean()"])
+def test_a_model_has_no_later_row_to_look_at(tmp_path: Path, leak: str) -> None:
+    book = load_book(write_model(tmp_path, leak))
+    assert "orders" not in replayed(book, [first_rows(book, 100)])

@@ -16,14 +16,13 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.frame import Frame
-from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.codec import decode
-from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.load import load
+from quorum.strategies.host.errors import AnswerError
+from quorum.strategies.host.host import Host
 from tests.agents.builders import BTC, at, bar, kill, pause, resume, rules
 from tests.agents.scene import all_of, only
 from tests.replay.market import engine_of
@@ -47,10 +46,11 @@ def replay(
     pairs = enumerate(zip([closes[0], *closes], closes, strict=False), 1)
     frame = Frame.of_events([bar(n, b, max(a, b), min(a, b), open=a) for n, (a, b) in pairs], (BTC,))
     whole, pieces = MemoryLog(), MemoryLog()
-    list(engine_of(book, whole, runtime=Runtime(load)).run([frame], inputs))
-    engine = engine_of(book, pieces, runtime=Runtime(load))
+    list(engine_of(book, whole).run([frame], inputs))
+    engine = engine_of(book, pieces)
     for _ in engine.run([frame.cut(i, i + 1) for i in range(len(frame))], inputs):
-        engine.desk.restore(engine.desk.snapshot())
+        saved, engine.strategy = engine.checkpoint(), Host(engine.desk)
+        engine.restore(saved)
     assert pieces.lines == whole.lines
     events = sorted((decode(line) for lines in whole.lines.values() for line in lines), key=lambda each: each.seq)
     assert not all_of(BreakerTripped, events)
@@ -81,22 +81,26 @@ CASES = {
     "the same one does not": ("return Want(0.5)", [100, 120, 90, 100], "2:50@100"),
     "a short grows": (once("-0.5", "-0.55"), [100] * 3, "2:-50@100 3:-5@100"),
     "a stop from the fill": (once("Want(LONG, limit=90, stop_pct=10)"), [100, 89, 80], "2:100@90 3:-100@81"),
-    "a target from the fill": (once("Want(SHORT, target_pct=4)"), [100, 99, 95], "2:-100@100 3:100@96"),
+    "a target from the fill": (once("Want(SHORT, take_profit_pct=4)"), [100, 99, 95], "2:-100@100 3:100@96"),
     "a trailing stop": (once("Want(LONG, trail_pct=10)"), [100, 110, 120, 115, 100], "2:100@100 5:-100@108"),
     "which begins at the fill": (once("Want(LONG, trail_pct=10)"), [100, 80], "2:100@100 2:-100@90"),
     "a target moves": (
-        once("Want(LONG, target=110)", "Want(LONG, target=103)"),
+        once("Want(LONG, take_profit=110)", "Want(LONG, take_profit=103)"),
         [100, 101, 104],
         "2:100@100 3:-100@103",
     ),
-    "a computed one": (once("Want(LONG, target=100 * 1.1)"), [100, 111], "2:100@100 2:-100@110"),
-    "also away": (once("Want(LONG, target=103)", "Want(LONG, target=110)"), [100, 101, 104], "2:100@100"),
-    "a level stays": (once("Want(LONG, stop=95)", "Want(LONG, target=110)"), [100, 100, 90], "2:100@100 3:-100@95"),
+    "a computed one": (once("Want(LONG, take_profit=100 * 1.1)"), [100, 111], "2:100@100 2:-100@110"),
+    "also away": (once("Want(LONG, take_profit=103)", "Want(LONG, take_profit=110)"), [100, 101, 104], "2:100@100"),
+    "a level stays": (
+        once("Want(LONG, stop=95)", "Want(LONG, take_profit=110)"),
+        [100, 100, 90],
+        "2:100@100 3:-100@95",
+    ),
     "is removed": (once("Want(LONG, stop=95)", "Want(LONG, stop=REMOVE)"), [100, 100, 90], "2:100@100"),
     "is widened": (once("Want(LONG, stop=95)", "Want(LONG, stop=92)"), [100, 100, 90], "2:100@100 3:-100@92"),
     "is set late": (once("LONG", "Want(LONG, stop_pct=2)"), [100, 105, 90], "2:100@100 3:-100@98"),
     "and covers adds": (once("Want(0.5, stop=95)", "1.0"), [100, 100, 90], "2:50@100 3:50@100 3:-50@95 3:-50@95"),
-    "re-entry": ("return Want(LONG, target_pct=1)", [100, 200, 203], "2:100@100 2:-100@101 3:100@200 3:-100@202"),
+    "re-entry": ("return Want(LONG, take_profit_pct=1)", [100, 200, 203], "2:100@100 2:-100@101 3:100@200 3:-100@202"),
     "a stop entry": (once("Want(LONG, trigger=105)"), [100, 104, 107], "3:100@105"),
     "that moves": (once("Want(LONG, trigger=105)", "Want(LONG, trigger=106)"), [100, 104, 107], "3:100@106"),
     "or is withdrawn": (once("Want(LONG, trigger=105)", "FLAT"), [100, 104, 107], ""),
@@ -141,21 +145,21 @@ CASES = {
     "lapses too": (once("LONG", "Want(FLAT, limit=105, bars=1)"), [100, 100, 101, 106], "2:100@100"),
     "or gives way": (once("LONG", "Want(FLAT, limit=105)", "FLAT"), [100, 100, 101, 106], "2:100@100 4:-100@101"),
     "safety orders": (
-        "return [0.25, Want(0.5, limit=96, target_pct=2), Want(1, limit=90, target_pct=2)] if n < 5 else FLAT",
+        "return [0.25, Want(0.5, limit=96, take_profit_pct=2), Want(1, limit=90, take_profit_pct=2)] if n < 5 else FLAT",
         [100, 95, 89, 90, 90],
         "2:25@100 2:25@96 3:50@90",
     ),
     "move the target": (
-        once("[Want(0.5, target_pct=2), Want(1, limit=90, target_pct=2)]"),
+        once("[Want(0.5, take_profit_pct=2), Want(1, limit=90, take_profit_pct=2)]"),
         [100, 89, 99],
         "2:50@100 2:50@90 3:-50@96.9 3:-50@96.9",
     ),
     "a target that an add meets first closes all": (
-        "return last or [0.5, Want(1, trigger=105, target=108)] if n < 4 else last",
+        "return last or [0.5, Want(1, trigger=105, take_profit=108)] if n < 4 else last",
         [100, 109, 100, 100],
         "2:50@100 2:50@105 2:-50@108 3:-50@109 4:50@100",
     ),
-    "and end with it": (once("[Want(0.5, target=101), Want(1, limit=90)]"), [100, 102, 80], "2:50@100 2:-50@101"),
+    "and end with it": (once("[Want(0.5, take_profit=101), Want(1, limit=90)]"), [100, 102, 80], "2:50@100 2:-50@101"),
     "a resting add follows a tighter stop": (
         once("[Want(0.5, stop=60), Want(1, limit=98)]", "[Want(0.5, stop=95), Want(1, limit=98)]"),
         [100, 100, 100, 70, 70],
@@ -191,7 +195,7 @@ CASES = {
         "2:50@100 5:50@98",
     ),
     "a short's resting add follows its target": (
-        once(*(f"[Want(-0.5, target={x}), Want(-1, trigger=98)]" for x in (95, 80))),
+        once(*(f"[Want(-0.5, take_profit={x}), Want(-1, trigger=98)]" for x in (95, 80))),
         [100, 100, 100, 70, 70],
         "2:-50@100 4:-50@98 4:50@80 4:50@80",
     ),
@@ -228,7 +232,7 @@ def test_a_high_from_before_the_fill_is_no_peak() -> None:
 
 
 def test_a_rule_may_decline_to_enter_again() -> None:
-    events = replay("return Want(LONG, target_pct=1)", [100, 102, 104], decorator="@rule(reenter=False)")
+    events = replay("return Want(LONG, take_profit_pct=1)", [100, 102, 104], decorator="@rule(reenter=False)")
     assert fills(events) == "2:100@100 2:-100@101"
 
 
@@ -254,7 +258,7 @@ def test_the_books_trailing_stop_takes_over_from_the_rules() -> None:
 )
 @pytest.mark.parametrize("wider", ["92", "REMOVE"])
 def test_a_wider_stop_must_pass_risk(risk: dict[str, Any], inputs: list[Event], why: str, wider: str) -> None:
-    body = once("0", "0", "0", "Want(LONG, stop=95, target=110)", "last", f"Want(LONG, stop={wider})")
+    body = once("0", "0", "0", "Want(LONG, stop=95, take_profit=110)", "last", f"Want(LONG, stop={wider})")
     events = replay(body, [101, 100, 101, 100, 100, 100, 90], inputs, risk=risk)
     refusal = only(TradeRejected, events)
     assert (refusal.limit or refusal.reason, all_of(OrderFilled, events)[-1].price) == (why, Decimal(95))
@@ -286,9 +290,9 @@ def test_endless_resizing_does_not_pile_up_stops() -> None:
 @pytest.mark.parametrize(
     ("answer", "words"),
     [
-        ("Want(LONG, bars=2)", "as its bars"),
-        ("Want(LONG, stop=90, stop_pct=5)", "as its stop_pct"),
-        ("Want(SHORT, target_pct=100)", "as its target_pct"),
+        ("Want(LONG, bars=2)", "only beside a `limit`"),
+        ("Want(LONG, stop=90, stop_pct=5)", "both as a price and in percent"),
+        ("Want(SHORT, take_profit_pct=100)", "take_profit_pct of 100"),
         ("Want(LONG, trail_pct=math.nan)", "as its trail_pct"),
         ("Want(FLAT, trigger=90)", "set a `stop`"),
         ("[0.5, 1]", "two positions"),
@@ -299,7 +303,7 @@ def test_endless_resizing_does_not_pile_up_stops() -> None:
     ],
 )
 def test_an_answer_that_makes_no_sense_is_named(answer: str, words: str) -> None:
-    with pytest.raises(StoppedError, match=words):
+    with pytest.raises(AnswerError, match=words):
         replay(once(answer), [100, 100])
 
 
@@ -387,12 +391,12 @@ def test_no_position_outlasts_the_stop_that_its_rule_has_returned(seed: int) -> 
 
 SEEING = """
     if held.side and held.profit_pct < -2 and held.adds < 1:
-        return Want(LONG, limit=bar.close - 1, bars=2, target_pct=2)
+        return Want(LONG, limit=bar.close - 1, bars=2, take_profit_pct=2)
     if held.minutes > 6:
-        return Want(FLAT, limit=held.peak, target=REMOVE)
+        return Want(FLAT, limit=held.peak, take_profit=REMOVE)
     if held.side:
         return last if n % 2 else Want(held.fraction, stop=held.peak - 12)
-    return Want(0.5, trigger=bar.high + 1, trail_pct=9, target_pct=4, bars=3) if n % 3 else None
+    return Want(0.5, trigger=bar.high + 1, trail_pct=9, take_profit_pct=4, bars=3) if n % 3 else None
 """
 
 
@@ -431,3 +435,8 @@ def test_a_replaced_add_keeps_its_size_until_the_limits_change(price: int, input
     events = replay(body, [100, 100, price, price, price, 77], inputs, risk={"order_pct": 10})
     assert len([each for each in all_of(OrderRequested, events) if each.limit_price]) == 3 + len(inputs)
     assert fills(events) == f"2:50@100 6:{added}@78"
+
+
+def test_a_stop_that_waits_for_an_add_is_pointed_out_once() -> None:
+    events = replay("return [0.5, Want(1, limit=90 - n, stop=70)]", [100] * 5)
+    assert "has no stop, because" in only(AlertRaised, events).text

@@ -10,27 +10,26 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.agents.running import continued
-from quorum.agents.series.evaluate import Runtime
 from quorum.replay.audit.run import audit
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import BookError, StoppedError
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import load_book
-from quorum.strategies.load import load
+from quorum.strategies.host.host import Host
 from quorum.streams.alerts.events import kind_of
-from tests.agents.answers import proposal
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules
+from tests.agents.answers import filled, wants
+from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, resume, rules, target_book
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import orders_in, rejection_of, set_position
 from tests.replay import archives
 from tests.replay.market import Market, book_of, engine_of
 from tests.replay.memorylog import MemoryLog
+from tests.strategies.live import LiveBook
+from tests.strategies.rules import rule_book, rule_file
 
-RUNTIME = Runtime(load)
 PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding="utf-8")
 EXAMPLES = Code.of("limits.py", re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)[-1])
 FILE = """
@@ -51,14 +50,14 @@ def code_of(cap: str = "None", first: str = "None", second: str = "None") -> Cod
 
 def scene_with(code: Code, **risk: Any) -> Scene:
     """Return a book whose full entry is 100 units at 100."""
-    scene = Scene(make_book((BTC, ETH), models=0, risk={"code": code, "max_price_age_s": 10**6, **risk}), RUNTIME)
+    scene = Scene(target_book((BTC, ETH), models=0, risk={"code": code, "max_price_age_s": 10**6, **risk}))
     scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
     return scene
 
 
 @pytest.mark.parametrize(("cap", "quantity", "most"), [(4_000, 40, 4_000), (12_000, 100, 12_000), (1e300, 100, 25_000)])
 def test_a_cap_only_reduces_and_goes_to_the_venue(cap: float, quantity: int, most: int) -> None:
-    answers = scene_with(code_of(f"Cap({cap}, 'why')")).send(rules(1, order_pct=10), proposal(1, "long", 100.0))
+    answers = scene_with(code_of(f"Cap({cap}, 'why')")).send(rules(1, order_pct=10), wants(1, "long"))
     order, clamps = orders_in(answers)["entry"], only(TradeApproved, answers).clamps
     assert order.quantity == quantity
     assert order.max_notional == most
@@ -69,46 +68,47 @@ def test_a_cap_only_reduces_and_goes_to_the_venue(cap: float, quantity: int, mos
 def test_a_confirmed_trade_is_capped_again_but_not_halved_twice(later: float, quantities: list[int]) -> None:
     code = code_of(f"Cap(entry.notional * (0.5 if account.hour < 0.02 else {later}), 'why')")
     scene = scene_with(code, confirm_above_notional=1_000)
-    asked = only(ConfirmationRequested, scene.send(proposal(1, "long", 100.0)))
+    asked = only(ConfirmationRequested, scene.send(wants(1, "long")))
     assert [each.quantity for each in all_of(TradeApproved, scene.send(confirm(2, asked.id)))] == quantities
 
 
 @pytest.mark.parametrize("role", ["cap", "first"])
 @pytest.mark.parametrize("bad", ["1 / 0", "Cap(nan, '')", "Halt('', nan)", "False"])
 def test_a_failure_refuses_loudly_and_blocks_no_exit(role: str, bad: str) -> None:
-    scene = scene_with(code_of(**{role: f"{bad} if account.hour > 0.02 else None"}))
-    assert set_position(scene, "long") == 100
-    answers = scene.send(proposal(2, "long", 100.0, ETH))
+    risk = {"code": code_of(**{role: f"{bad} if account.hour > 0.02 else None"})}
+    scene = LiveBook(rule_book(rule_file("return (bar.close - 100) / 2"), risk=risk), at(0))
+    scene.send(filled(entry := orders_in(scene.send(bar(1, 101)))["entry"], 101))
+    answers = scene.send(bar(2, 102))
     assert orders_in(answers) == {}
     assert (only(AlertRaised, answers).severity, only(BreakerTripped, answers).rule) == ("critical", "custom_failed")
     assert kind_of(only(AlertRaised, answers)) == "rule"
-    assert set_position(scene, "flat", 3) == 0
+    assert orders_in(scene.send(bar(3, 100)))["exit"].quantity == entry.quantity
 
 
 def test_a_breaker_cancels_entries_and_a_shorter_halt_does_not_end_it() -> None:
     scene = scene_with(code_of("None", *(f"Halt('why', {m}) if account.hour == 1 else None" for m in (None, 5))))
-    entry = orders_in(scene.send(proposal(1, "long", 100.0)))["entry"]
-    assert scene.desk.dispatch_due == at(60), "no scan may skip the check"
+    entry = orders_in(scene.send(wants(1, "long")))["entry"]
+    assert scene.desk.due <= at(60), "the check must not be skipped"
     answers = scene.send(clock(60))
     assert cancels(answers) == {entry.id}
     assert [each.reason for each in all_of(BreakerTripped, answers)] == ["first: why", "second: why"]
-    assert rejection_of(scene.send(clock(70), proposal(70, "long", 100.0, ETH)))[:2] == ("breaker", "custom")
-    assert orders_in(scene.send(resume(71), proposal(71, "long", 100.0, ETH)))
+    assert rejection_of(scene.send(clock(70), wants(70, "long", ETH)))[:2] == ("breaker", "custom")
+    assert orders_in(scene.send(resume(71), wants(71, "long", ETH)))
 
 
 def test_the_documented_examples_do_what_they_say() -> None:
     scene = scene_with(EXAMPLES)
-    assert rejection_of(scene.send(proposal(1, "long", 100.0))) == ("risk rule", "loss_at_stop", "", "no stop")
-    assert set_position(scene, "long", stop_distance=1.25) == 80
-    assert set_position(scene, "long", key=ETH, stop_price=99.9) == 70
-    richer = continued(scene.desk, replace(scene.desk.book, cash=scene.desk.book.cash * 2), RUNTIME)
-    assert all_of(BreakerTripped, richer.apply(clock(60))) == [], "a deposit is no profit"
-    assert only(BreakerTripped, scene.send(bar(2, 103.0), clock(60))).until == at(24 * 60)
+    assert rejection_of(scene.send(wants(1, "long"))) == ("risk rule", "loss_at_stop", "", "no stop")
+    assert set_position(scene, "long", stop_pct=1.25) == 80
+    assert set_position(scene, "long", key=ETH, stop=99.9) == 70
+    deposit = scene.change(replace(scene.desk.book, cash=scene.desk.book.cash * 2))
+    assert all_of(BreakerTripped, deposit + scene.send(clock(60))) == [], "a deposit is no profit"
+    assert only(BreakerTripped, scene.send(bar(62, 106.0), clock(120))).until == at(24 * 60)
 
 
 def replayed(code: Code, rows: int) -> MemoryLog:
     book, market, log = book_of(), Market(1, minutes=600), MemoryLog()
-    engine = engine_of(replace(book, risk=replace(book.risk, code=code)), log, runtime=RUNTIME)
+    engine = engine_of(replace(book, risk=replace(book.risk, code=code)), log)
     list(engine.run(market.frames(rows), market.inputs))
     return log
 
@@ -122,11 +122,11 @@ def test_bulk_and_single_steps_check_at_the_same_moments() -> None:
 
 
 def test_a_failure_ends_a_replay() -> None:
-    with pytest.raises(StoppedError, match=r"limits\.py: mine: line 5: ZeroDivisionError"):
+    with pytest.raises(ZeroDivisionError, match=r"limits\.py failed in mine at 2"):
         replayed(code_of("1 / 0"), 65_536)
 
 
-def test_a_run_reports_the_reasons_and_is_audited_only_with_the_file(tmp_path: Path) -> None:
+def test_a_run_reports_the_reasons_and_its_file_runs_again_only_if_named(tmp_path: Path) -> None:
     code = code_of("Cap(50, 'small steps')", "Halt('a break', 5) if account.hour == 1 else None")
     (tmp_path / "limits.py").write_text(code.source, encoding="utf-8")
     (tmp_path / "a.yaml").write_text(
@@ -139,8 +139,7 @@ def test_a_run_reports_the_reasons_and_is_audited_only_with_the_file(tmp_path: P
     report = (tmp_path / "run" / "report.html").read_text(encoding="utf-8")
     assert [reason for reason in ("small steps", "a break") if reason not in report] == []
     assert audit(tmp_path / "run", code=[tmp_path / "limits.py"]).derived_events
-    with pytest.raises(BookError, match="--code"):
-        audit(tmp_path / "run")
+    assert not audit(tmp_path / "run").reran
     with pytest.raises(BookError, match="never run"):
         load_book(tmp_path / "run" / "book.json")
 
@@ -155,4 +154,4 @@ def test_a_run_reports_the_reasons_and_is_audited_only_with_the_file(tmp_path: P
 )
 def test_checks_that_would_not_run_are_an_error(sections: dict[str, Any], message: str) -> None:
     with pytest.raises(BookError, match=message):
-        Desk(make_book(**sections), RUNTIME)
+        Host(Desk(make_book(**sections)))

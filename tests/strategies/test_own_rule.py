@@ -10,7 +10,6 @@ import pytest
 from quorum.agents.common.changes import Outstanding, change_refusal, differences
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError
@@ -18,33 +17,34 @@ from quorum.schemas.events.decisions import (
     BreakerTripped,
     ConfirmationRequested,
     PositionWanted,
-    RuleFailed,
     TradeProposed,
     TradeRejected,
 )
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
-from quorum.strategies.load import load
-from tests.agents.answers import filled, vote
-from tests.agents.builders import BTC, ETH, bar, clock, confirm, kill, pause, resume, tweet
+from quorum.strategies.host.host import Host
+from quorum.strategies.runtime import live
+from tests.agents.answers import canceled, filled, vote
+from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import fill_all, orders_in, targets
 from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
+from tests.strategies.live import LiveBook
 from tests.strategies.rules import rule_book, rule_file
 
 BY_PRICE = "return LONG if bar.close > 100 else SHORT if bar.close < 100 else FLAT"
 
 
 def scene_of(body: str, parameters: str = "", *, reenter: bool = True, **sections: Any) -> Scene:
-    scene = Scene(rule_book(rule_file(body, parameters, "", f"@rule(reenter={reenter})"), **sections), Runtime(load))
+    scene = Scene(rule_book(rule_file(body, parameters, "", f"@rule(reenter={reenter})"), **sections))
     scene.send(clock(0))
     return scene
 
 
-def test_a_desk_runs_no_code_unless_its_host_allows_it() -> None:
-    with pytest.raises(BookError, match="not named as code that may run"):
-        Desk(rule_book(rule_file("return LONG")))
+def test_code_from_a_journal_runs_only_if_it_is_trusted() -> None:
+    with pytest.raises(BookError, match="is not trusted"):
+        Host(Desk(rule_book(rule_file("return LONG", above="1 / 0"))), live())
 
 
 def test_the_rule_waits_for_its_indicators_and_takes_the_settings_of_the_book() -> None:
@@ -99,14 +99,14 @@ def test_a_limit_fills_in_the_bar_of_its_arrival_if_that_closes_through_it() -> 
 def bracket_fills(*bars: Event) -> list[float]:
     venue = {"slippage_bps": 0, "max_volume_pct": None, "latency_ms": 10_000, "stop_overrun_pct": 50}
     book, log = rule_book(rule_file("return Want(LONG, limit=99, stop=97, target=103)"), venue=venue), MemoryLog()
-    list(engine_of(book, log, runtime=Runtime(load)).run([Frame.of_events([bar(1, 100), *bars], (BTC,))]))
+    list(engine_of(book, log).run([Frame.of_events([bar(1, 100), *bars], (BTC,))]))
     return [float(fill.price) for fill in all_of(OrderFilled, map(decode, log.lines["journal"]))]
 
 
 def test_a_delayed_entry_has_the_latest_terms_although_the_rule_now_returns_last() -> None:
     scene = scene_of("return Want(LONG, stop=bar.close - 10) if bar.close > 100 else last")
-    scene.send(pause(0), bar(1, 101), bar(2, 102), bar(3, 100), resume(3))
-    assert orders_in(scene.market([100], start=4))["stop"].trigger_price == 92
+    scene.send(pause(0), bar(1, 101), bar(2, 102), bar(3, 100))
+    assert orders_in(scene.send(resume(3), bar(4, 100)))["stop"].trigger_price == 92
 
 
 def test_one_signal_makes_one_trade_and_the_next_signal_another() -> None:
@@ -162,22 +162,23 @@ def test_the_vote_confirms_vetoes_or_overrides_the_rule(mode: str, action: str, 
 
 
 def test_a_failed_rule_opens_nothing_and_the_kill_switch_still_works() -> None:
-    scene = scene_of("return Want(LONG, stop=50) if 1 / (bar.close - 99) else FLAT")
-    entry = orders_in(scene.market([100]))["entry"]
+    scene = LiveBook(rule_book(rule_file("return Want(LONG, stop=50) if 1 / (bar.close - 99) else FLAT")), at(0))
+    entry = orders_in(scene.send(bar(1, 100)))["entry"]
     scene.send(filled(entry, 100, "10"))
-    answers = scene.market([99, 100], start=2)
-    assert only(RuleFailed, answers).error.startswith("line 8: ZeroDivisionError")
+    answers = scene.send(bar(2, 99), bar(3, 100))
+    assert only(AlertRaised, answers).text.startswith("mine.py: line 8: ZeroDivisionError")
     assert (only(AlertRaised, answers).severity, only(BreakerTripped, answers).rule) == ("critical", "rule")
     assert (cancels(answers), targets(answers)) == ({entry.id}, [])
-    assert targets(scene.send(kill(4))) == ["flat"]
-    assert only(PositionWanted, scene.send(resume(5), bar(6, 100))).position == 1
+    assert targets(answers := scene.send(canceled(entry), kill(4))) == ["flat"]
+    scene.send(filled(orders_in(answers)["exit"], 100))
+    assert targets(scene.send(resume(5), bar(6, 100))) == ["long"]
 
 
 def test_a_rotation_waits_for_both_bars_and_exits_first() -> None:
     scene = scene_of("return bar.close == max(closes)", "closes=across(close)", instruments=[BTC, ETH])
-    fill_all(scene, scene.send(bar(1, 100), bar(1, 101, key=ETH)))
-    assert scene.send(bar(2, 103)) == []
-    proposals = all_of(TradeProposed, scene.send(bar(2, 102, key=ETH)))
+    fill_all(scene, scene.moment(bar(1, 100), bar(1, 101, key=ETH)))
+    assert scene.send(bar(2, 103, observed_at=at(2) + 1)) == []
+    proposals = all_of(TradeProposed, scene.send(bar(2, 102, key=ETH, observed_at=at(2) + 2)))
     assert [(each.instrument, each.target) for each in proposals] == [(ETH, "flat"), (BTC, "long")]
 
 
@@ -190,7 +191,14 @@ def test_the_rule_sees_a_text_from_the_next_bar_on() -> None:
 def test_an_edited_rule_keeps_its_indicators_and_wanted_positions_by_instrument() -> None:
     before = scene_of("return mean > 150", "mean=sma(2)", instruments=[BTC, ETH])
     before.send(bar(1, 100), bar(1, 200, key=ETH), bar(2, 100), bar(2, 200, key=ETH))
-    desk = Desk(rule_book(rule_file("return -last", "mean=sma(2)"), [ETH, BTC]), Runtime(load))
-    desk.restore(before.snapshot())
-    assert desk.apply(bar(3, 100)) == []
-    assert only(PositionWanted, desk.apply(bar(3, 202, key=ETH))).reason == "mine.py wants short: mean 201"
+    before.change(rule_book(rule_file("return -last", "mean=sma(2)"), [ETH, BTC]))
+    assert before.send(bar(3, 100)) == []
+    assert only(PositionWanted, before.send(bar(3, 202, key=ETH))).reason == "mine.py wants short: mean 201"
+
+
+def test_an_edit_does_not_buy_back_what_a_ladder_has_sold() -> None:
+    body = "return last or [LONG, Want(0.5, limit=110)]"
+    scene = scene_of(body)
+    scene.send(filled(orders_in(fill_all(scene, scene.market([100])))["exit"], 110))
+    assert not orders_in(scene.change(rule_book(rule_file(f"{body}  # edited"))) + scene.market([110, 110], start=2))
+    assert scene.held() == 50

@@ -13,12 +13,10 @@ from msgspec.structs import replace
 
 from benchmarks.ports import DAY, PORTS, Fill, differences, merged
 from quorum.agents.common.frame import Frame
-from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderFilled
 from quorum.strategies.library import library
-from quorum.strategies.load import load
 from tests.agents.builders import BTC, bar
 from tests.agents.scene import all_of
 from tests.replay.market import engine_of
@@ -45,7 +43,7 @@ def traded(name: str, before: Sequence[float], closes: Sequence[float], bar_s: i
                 bar(n, b, max(a, b), min(a, b), open=a), occurred_at=end, observed_at=end, interval_ns=bar_s * NS_PER_S
             )
         )
-    list(engine_of(book, log, runtime=Runtime(load)).run([Frame.of_events(bars, (BTC,))], []))
+    list(engine_of(book, log).run([Frame.of_events(bars, (BTC,))], []))
     fills = merged(
         Fill(x.observed_at // NS_PER_S, "", float(x.quantity if x.side == "buy" else -x.quantity), float(x.price))
         for x in all_of(OrderFilled, [decode(line) for line in log.lines["journal"]])

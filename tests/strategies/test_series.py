@@ -9,12 +9,9 @@ import numpy as np
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from msgspec.structs import replace
 
 import quorum as api
 from quorum.agents.common.frame import Frame, Published
-from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import Runtime
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S
@@ -25,15 +22,16 @@ from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import build_book, read_settings
 from quorum.storage.warm_up_bars import histories
+from quorum.strategies.host.host import Host
 from quorum.strategies.library import library
-from quorum.strategies.load import load
-from quorum.strategies.model import predictor
 from tests.agents.builders import BTC, make_book
+from tests.agents.scene import Scene, all_of
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.embedded.rig import running
 from tests.replay.market import IDS, Market
 from tests.replay.memorylog import MemoryLog
+from tests.strategies.live import LiveBook
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 HEAD = "from quorum import rule\nfrom quorum.indicators import across, series, sma\n"
@@ -73,9 +71,10 @@ def seen(parameters: str, rows: list[Row], step: int = 1000, *, as_events: bool 
         SeriesPublished(id=f"{n}", key=[*IDS, MARKET][k], occurred_at=about, observed_at=at, name="x", reading=value)
         for n, (at, about, k, value) in enumerate(rows if as_events else ())
     ]
-    run = Backtest(book, Data(()), sink=log, runtime=Runtime(load))
+    run = Backtest(book, Data(()), sink=log)
     for _ in run.run((frame.cut(lo, lo + step) for lo in range(0, len(frame), step)), events):
-        run.desk.restore(run.desk.snapshot())
+        saved, run.strategy = run.checkpoint(), Host(run.desk)
+        run.restore(saved)
     return [
         (each["observed_at"], each["key"], each["reason"]) for each in map(json.loads, log.lines.get("signals", ()))
     ]
@@ -152,11 +151,10 @@ def test_a_series_warms_up_a_replay_and_a_live_book_and_is_audited(tmp_path: Pat
     assert shown(path, "--from", "2024-03-10") == [3, 4, 5]
     audit = "audit", tmp_path / "run", "--code", tmp_path / "rule.py"
     assert quorum(*audit).code == 0
-    desk = Desk(build_book(read_settings(path), path), Runtime(load))
-    for event in histories(tmp_path / "archive", desk.book, 1_710_300_000 * NS_PER_S, "me"):
-        desk.apply(event)
-    assert (runner := desk.strategy.runner)
-    assert runner.graph.known(runner.rewind()[1])["x"][0, 0] == 9
+    scene = Scene(build_book(read_settings(path), path))
+    scene.send(*histories(tmp_path / "archive", scene.desk.book, 1_710_300_000 * NS_PER_S, "me"))
+    assert scene.host.strategy
+    assert scene.host.strategy.inputs.published.value("x", scene.desk.listed[0]) == 9
     prepared(tmp_path, text.replace(",3", ",4"), 'x=sma(3, of=series("x"))')
     assert quorum(*audit).code != 0
 
@@ -178,16 +176,16 @@ def test_a_series_without_data_is_refused(tmp_path: Path, parameters: str, refus
     assert refusal in result.err
 
 
-def test_a_model_gets_the_same_values_in_training_and_live(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_model_gets_the_same_values_in_training_and_live(tmp_path: Path) -> None:
     path = prepared(tmp_path, "date,x\n2024-03-10,1\n2024-03-11,0\n", "")
     model = '@model\ndef wanted(bar, fitted, x=series("x")):\n    return x\n'
     (tmp_path / "rule.py").write_text(HEAD.replace("rule", "model") + model)
     assert api.features(path).column("x").to_pylist() == shown(path) == [1, 0]
-    monkeypatch.setattr(predictor, "may_run_live", lambda _: True)
     book = build_book(read_settings(path), path)
-    live, source = predictor.LivePredictor(book, next(iter(book.code))), open_archive(tmp_path / "archive", book)
-    live.read([replace(next(source.series()), book=book.name, seq=1), next(source.frames()).event(6, book.name, 2)])
-    assert [getattr(each, "position", None) for each in live.answers(lambda: 0)] == [1]
+    source = open_archive(tmp_path / "archive", book)
+    number, bar = next(source.series()), next(source.frames()).event(6, book.name, 0)
+    events = LiveBook(book, number.observed_at).send(number, bar)
+    assert [each.position for each in all_of(PositionWanted, events)] == [1]
 
 
 @pytest.mark.slow

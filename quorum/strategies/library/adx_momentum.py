@@ -9,5 +9,5 @@ def adx_momentum(bar, last, held=position, trend=adx(14), up=plus_di(25), down=m
     if held.side:
         return FLAT if trend > least and move < 0 and down > max(up, least) else last
     if trend > least and move > 0 and up > max(down, least):
-        return Want(LONG, stop_pct=25, target_pct=1)
+        return Want(LONG, stop_pct=25, take_profit_pct=1)
     return FLAT

@@ -13,5 +13,5 @@ def bollinger_dip(bar, last, held=position, bands=BANDS, trend=ema(50), usual=pr
     if held.side:
         return FLAT if bar.close > bands.middle else last
     if bar.close < min(trend, (1 - dip) * bands.lower) and bar.volume < 20 * usual:
-        return Want(LONG, stop_pct=5, target_pct=1)
+        return Want(LONG, stop_pct=5, take_profit_pct=1)
     return FLAT

@@ -12,4 +12,4 @@ BANDS = bollinger(20, 2 * sqrt(20 / 19), typical_price())  # two standard deviat
 def bollinger_rsi(bar, last, held=position, bands=BANDS, strength=rsi(14), buy=30.0, leave=70.0):
     if held.side:
         return FLAT if strength > leave else last
-    return Want(LONG, stop_pct=25, target_pct=10) if strength < buy and bar.close < bands.lower else FLAT
+    return Want(LONG, stop_pct=25, take_profit_pct=10) if strength < buy and bar.close < bands.lower else FLAT

@@ -11,8 +11,8 @@ EARLY, LATE = crosses(ema(20), ema(50)), crosses(ema(50), ema(100))
 @rule
 def heikin_ashi_cross(bar, last, held=position, tone=TONE, early=EARLY, late=LATE):
     if not held.side:
-        return Want(LONG, stop_pct=10, target_pct=5) if early > 0 and tone == 2 else FLAT
+        return Want(LONG, stop_pct=10, take_profit_pct=5) if early > 0 and tone == 2 else FLAT
     if late > 0 and tone == -2 and held.profit_pct > 0:
         return FLAT
     gain = 0.05 if held.minutes < 20 else 0.04 if held.minutes < 30 else 0.03 if held.minutes < 60 else 0.01
-    return Want(LONG, target=held.entry * (1 + gain))
+    return Want(LONG, take_profit=held.entry * (1 + gain))

@@ -7,8 +7,8 @@ from quorum.indicators import close, ema, position, sma
 @rule
 def market_filter(bar, last, held=position, trend=ema(20) - ema(50), market=(close - sma(20)).every("15m").of("BTC")):
     if not held.side:
-        return Want(LONG, stop_pct=10, target_pct=5) if trend > 0 and market > 0 else FLAT
+        return Want(LONG, stop_pct=10, take_profit_pct=5) if trend > 0 and market > 0 else FLAT
     if trend < 0 and market < 0 and held.profit_pct > 0:
         return FLAT
     gain = 0.05 if held.minutes < 20 else 0.04 if held.minutes < 30 else 0.03 if held.minutes < 60 else 0.01
-    return Want(LONG, target=held.entry * (1 + gain))
+    return Want(LONG, take_profit=held.entry * (1 + gain))

@@ -27,7 +27,8 @@ def record_row(desk: Desk, holding: Holding, row: Row) -> Sequence[Candle]:
         if length_ns == bar_s * NS_PER_S:
             if bar_s >= DAY_S and start % DAY_S and holding.calendar:
                 start = date_of(holding.calendar, start, bar_s)
-            market.source, market.forming = FROM_BARS, None
+            if start + bar_s >= market.closed_until:  # a feed that lags must not interrupt the bars of ticks
+                market.source, market.forming = FROM_BARS, None
             if start + bar_s // 2 < market.closed_until:  # it is repeated, or ticks have already built it
                 market.priced_at = min(market.priced_at, occurred_at)  # no entry until the feed is in order again
                 return ()

@@ -29,15 +29,14 @@ _SILENCE = EntryCap(check="risk.code", notional=0.0, reason="the risk file did n
 def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Denial | None:
     """Return an entry as far as it is permitted, or why it is not. Return None if it waits for an answer."""
     permits = holding.permits
-    if consent := _find(permits.confirmations, entry):
-        cut.quantity = min(cut.quantity, consent.quantity)
     if desk.book.risk.code:
         if not (check := _answered_check(desk, holding, entry, cut)):
             return None
         if denial := _apply_caps(holding, check, cut):
             return denial
         permits.checks.remove(check)
-    if consent:
+    if consent := _find(permits.confirmations, entry):  # after the caps, or one that halves would do so twice
+        cut.quantity = min(cut.quantity, consent.quantity)
         permits.confirmations.remove(consent)
     elif not entry.leg.schedule and needs_person(desk, holding, entry.leg.side, cut):
         proposal = decisions.propose(desk, holding, entry)
@@ -97,7 +96,12 @@ def _answered_check(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> P
     expires_at, desk.approvals.checking = desk.now + ANSWER_WITHIN_NS, (name, request.id)
     holding.permits.checks.append(
         Permit(
-            id=request.id, leg=leg.key, quantity=cut.quantity, adds_to=holding.reach(leg.side), expires_at=expires_at
+            id=request.id,
+            leg=leg.key,
+            quantity=cut.quantity,
+            adds_to=holding.reach(leg.side),
+            expires_at=expires_at,
+            goal=holding.goal.cause,
         )
     )
     desk.wake(expires_at, holding)
@@ -109,7 +113,7 @@ def _expire_checks(desk: Desk, holding: Holding) -> None:
         if not check.is_answered and check.expires_at <= desk.now:
             check.is_answered, check.caps, check.bars = True, (_SILENCE,), holding.market.bars
             desk.alert("warning", f"{holding.name}: an entry is refused, because {_SILENCE.reason}", holding.name)
-        elif check.is_answered and holding.market.bars > check.bars:
+        elif check.is_answered and (holding.market.bars > check.bars or holding.goal.cause != check.goal):
             holding.permits.checks.remove(check)
 
 

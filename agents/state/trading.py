@@ -438,6 +438,8 @@ class Permit(Struct, kw_only=True):
     proposal: str = ""
     is_answered: bool = False
     caps: tuple[EntryCap, ...] = ()
+    goal: str = ""
+    """The cause of the goal that the risk file was asked about. A newer target may have another stop."""
     bars: int = 0
     """Number of closed bars when it was asked. The risk file's refusal stands until the next one."""
 

@@ -24,6 +24,7 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
 from quorum.strategies.host.host import Host
+from quorum.strategies.host.loading import Load, load_file
 from quorum.strategies.host.warm_up import learned
 
 MAX_CANDLES = 4_000
@@ -35,10 +36,10 @@ TOOL_PERIOD = 200
 class History:
     """How much history a book needs, and the events that give it."""
 
-    def __init__(self, book: Book) -> None:
-        """This runs the book's files, so it must be a book that the user named."""
+    def __init__(self, book: Book, load: Load = load_file) -> None:
+        """Run the book's files with `load`. The default is only for a book that the user has named."""
         desk = started(book)
-        self._book, self._chart, strategy = book, desk.derived(Chart), Host(desk).strategy
+        self._book, self._chart, strategy = book, desk.derived(Chart), Host(desk, load).strategy
         self._inputs = inputs = strategy.inputs if strategy else None
         self.needed = bars_needed(book)
         """Number of bars before the rule can decide."""

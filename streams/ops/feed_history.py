@@ -18,6 +18,7 @@ from quorum.schemas.errors import FeedError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import BarClosed
 from quorum.storage.warm_up_events import History, bar_tables, end_of
+from quorum.strategies.runtime import live
 
 MAX_FETCHED_BARS = 100_000
 """Most bars that are fetched of one instrument. A rule that needs more goes on warming up on live bars."""
@@ -37,10 +38,10 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     """Do what `check_feeds` does, and return the bars before `now` as one event per instrument that has candles.
 
     The newest closed bar is left to a feed of the book's bars. The rule is then called on it at once, and the book
-    takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. This runs the book's
-    files, so it must be a book that the user named.
+    takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. The book may come from
+    a topic, so this raises UntrustedError unless its files may run here.
     """
-    history, instruments = History(book), tuple(instrument.id for instrument in book.instruments)
+    history, instruments = History(book, live()), tuple(instrument.id for instrument in book.instruments)
     bars = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
     frames = [Frame.of_events(sorted(bars, key=attrgetter("occurred_at")), instruments)]
     found = bar_tables(frames, book, book.features.bar_s)

@@ -56,6 +56,7 @@ nav:
           - control.md
           - venues.md
           - first-live-day.md
+          - targets.md
           - executing.md
           - ui.md
       - Operations:

@@ -180,6 +180,11 @@ class Projection:
     def on_confirmation_requested(self, event: decisions.ConfirmationRequested) -> None:
         self.confirmations[event.proposal] = event
 
+    def on_trade_confirmed(self, event: control.TradeConfirmed) -> None:
+        for asked in [each for each in self.confirmations.values() if each.id == event.confirmation]:
+            if asked.target == "flat":  # it needs no approval if it only cancels an entry
+                del self.confirmations[asked.proposal]
+
     def on_trade_approved(self, event: decisions.TradeApproved) -> None:
         self._end_waits(event)
         if not event.reduce_only:

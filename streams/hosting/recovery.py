@@ -49,7 +49,7 @@ def refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], lak
 
 def _recovered(event_log: EventLog, file: Book) -> Start:
     """Return the settings in force. The file changes none: its edits cannot be told from values that were replaced."""
-    host = present_state(event_log, file.name, file.code)
+    host = present_state(event_log, file.name)
     if host.failure or not host.seq:
         raise BookError(
             f"{file.name} has run before, but neither `{BOOKS}` nor its journal shows the limits in force; run"

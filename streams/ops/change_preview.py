@@ -6,10 +6,12 @@ from collections.abc import Iterator, Sequence
 
 from quorum.agents.common.changes import Outstanding, change_refusal, differences, surviving
 from quorum.agents.desk import Desk
-from quorum.agents.risk.checks import withdrawable
-from quorum.agents.running import bars_needed_by, continued, outstanding_in
+from quorum.agents.running import outstanding_in, withdrawable_from
+from quorum.agents.settings import continued, strategy_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.strategy import rebalances
 from quorum.strategies.runtime import live
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
@@ -40,7 +42,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     if after.accounts and (before.accounts, before.instruments) != (after.accounts, after.instruments):
         yield "  a running executor obeys lower limits; for other changes of accounts or instruments, restart it"
     try:
-        host = present_state(event_log, before.name, after.code)
+        host = present_state(event_log, before.name)
     except BookError as error:
         yield f"  its positions cannot be shown, and a desk on this machine cannot continue it: {error}"
         return
@@ -48,7 +50,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     if desk is None:
         return
     held = {name: what for name, what in outstanding_in(desk).items() if what != Outstanding()}
-    refusal = change_refusal(before, after, held, withdrawable(desk.view))
+    refusal = change_refusal(before, after, held, withdrawable_from(desk))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
     yield from _commanded_limits(desk, after)
@@ -59,39 +61,45 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
         way = "in" if after.cash > before.cash else "out"
         yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"
     yield "  entry orders that are still working are canceled and decided again under the new settings"
-    if any(each.price and each.role != "entry" and not each.canceling for each in desk.view.orders.working.values()):
-        yield "  the rule's limit exits are canceled too, and return once the rule asks for them again"
-    yield from rule_effects(desk, after, host.now)
+    yield from rule_effects(desk, after)
 
 
 def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
     """Yield what becomes of each limit that a command has set."""
-    kept = surviving(desk.book.risk, after.risk, desk.view.risk.changes)
-    for name, value in desk.view.risk.changes.items():
+    kept = surviving(desk.book.risk, after.risk, desk.breakers.changed_limits)
+    for name, value in desk.breakers.changed_limits.items():
         fate = "stays so" if name in kept else f"becomes {_shown(getattr(after.risk, name))}"
         yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"
 
 
-def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
-    """Yield lines that describe how a book's rule continues under new settings."""
-    new = continued(desk, after, live(after.code))
-    if new.strategy.portfolio:
-        if not new.view.strategy.weights.period_ends_at:
+def rule_effects(desk: Desk, after: Book) -> Iterator[str]:
+    """Yield lines that say how a book's strategy continues. The new file is run, and the old one if it is trusted."""
+    before, new = desk.book, Host(continued(desk, after), live(after.code))
+    try:
+        old = Host(desk, live(after.code)).strategy
+    except BookError:
+        old = None
+    is_replaced = strategy_of(before) != strategy_of(after)
+    if after.has_portfolio:
+        if is_replaced or (new.strategy and rebalances(before, after)):
             when = "vote" if after.votes_on_weights else "bar"
             yield f"  the portfolio rebalances with the next {when}, and closes positions that it does not want"
-    elif after.strategy.rule != desk.book.strategy.rule:
-        if new.strategy.runner is None:
+    elif is_replaced:
+        if new.strategy is None or (before.strategy.is_hosted and old is None):
             yield "  the new rule takes over open positions; they keep their stops and targets"
-        elif any(side is not None for side in new.view.strategy.rule.sides):
+        elif old and old.definition.name == new.strategy.definition.name:
             yield "  the new rule continues from the position that the old one wanted; stops and targets stay"
         else:
             yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
-    if needed := bars_needed_by(new, now):
+    warm = set(old.inputs.graph.keys if old and before.features.bar_s == after.features.bar_s else ())
+    stays_warm = new.strategy is None or warm.issuperset(new.strategy.inputs.graph.keys)
+    cold = (bars for name, bars in new.bars_needed().items() if not (stays_warm and name in desk.holdings))
+    if needed := max(cold, default=0):
         yield (
-            f"  the rule needs about {needed:,} more bars, and gives no signal to enter or exit where they are missing;"
-            " `quorum live --warm-up` skips the wait"
+            f"  the rule may need about {needed:,} more bars, and gives no signal to enter or exit where they are"
+            " missing; `quorum live --warm-up` skips the wait"
         )
-    if new.view.risk.constraint("rule"):
+    if "rule" in desk.breakers.constraints:
         yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json  # orjson would round a setting's integer of more than 64 bits
 import zlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -26,12 +26,9 @@ from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.ops.command_signing import signed
 
 
-def present_state(event_log: EventLog, name: str, named: Sequence[Code] = ()) -> BookHost:
-    """Return a book restored from its newest snapshot and brought to the end of its journal. Publishes nothing.
-
-    Raises BookError if that takes code which is neither trusted nor `named`.
-    """
-    host = BookHost(name, named=named)
+def present_state(event_log: EventLog, name: str) -> BookHost:
+    """Return a book restored from its newest snapshot and brought to the end of its journal. Publishes nothing."""
+    host = BookHost(name)
     for entries in event_log.journal(name, host):
         host.feed(entries)
     return host

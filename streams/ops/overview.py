@@ -22,6 +22,7 @@ from quorum.schemas.events.control import (
     KillSwitchPulled,
     TextAccepted,
     TextRejected,
+    TradeConfirmed,
     TradeRequested,
 )
 from quorum.schemas.events.decisions import (
@@ -229,7 +230,7 @@ class Overview:
 
 
 _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
-    **dict.fromkeys(PROJECTED - {PlacementStarted, PlacementChanged}, Overview.project),
+    **dict.fromkeys(PROJECTED - {PlacementStarted, PlacementChanged, TradeConfirmed}, Overview.project),
     **handlers_of(Overview),
 }
 _STREAM: dict[type[Event], str] = {

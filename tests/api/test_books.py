@@ -17,6 +17,7 @@ import msgspec
 import pytest
 
 from quorum.agents.desk import Desk
+from quorum.agents.step import step
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -64,7 +65,7 @@ def test_the_state_at_200_random_moments_equals_a_replay(client: httpx2.Client, 
     journal, desk, busy = journal_of(run), Desk(with_daily_limit(RunDir(run).book())), 0
     moments = {entry.seq for entry in Random(1).sample(journal, 200)}
     for entry in journal:
-        desk.apply(entry)
+        step(desk, entry)
         if entry.seq in moments:
             state = msgspec.convert(get(client, book, "state", seq=entry.seq)["state"], BookState)
             assert (state.seq, state.at) == (entry.seq, entry.observed_at)

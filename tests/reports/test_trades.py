@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.desk import Desk
+from quorum.agents.step import step
 from quorum.display.formats import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
@@ -20,6 +21,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import FundingPaid
 from quorum.storage.rundir import RunDir
+from tests.agents.scene import only
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
 
@@ -219,10 +221,10 @@ PRICES = st.builds(
 def test_trades_csv_adds_up_to_the_account_at_any_price(
     tmp_path_factory: pytest.TempPathFactory, price: Decimal, orders: list[tuple[int, int, int]]
 ) -> None:
-    """Orders of about 10,000 USD partly close and reverse positions, booked by the real portfolio agent."""
+    """Orders of about 10,000 USD partly close and reverse positions, booked by the desk."""
     run = FakeRun(tmp_path_factory.mktemp("run") / "run", book_of(BTC))
     run.price(BTC, START, float(price))
-    portfolio = Desk(run.book).portfolio
+    desk = Desk(run.book)
     lot = (Decimal(10_000) / price).to_integral_value() or Decimal(1)
     worths = []
     for n, (side, part, move) in enumerate(orders, start=1):
@@ -230,17 +232,16 @@ def test_trades_csv_adds_up_to_the_account_at_any_price(
         quantity = max(lot * part / 10**6, Decimal("0.0001")).quantize(Decimal("0.0001")) * (abs(side) or 1)
         order = run.order(BTC, START + n, "buy" if side > 0 else "sell", str(quantity))
         fill = run.filled(order, START + n, paid)
-        (changed,) = portfolio.on_order_filled(fill)
-        assert isinstance(changed, PositionChanged)
+        changed = only(PositionChanged, step(desk, fill))
         run.append(changed)
-        held = portfolio.state.positions[0]
+        held = desk.listed[0].position
         assert abs(changed.average_price * changed.quantity - held.cost) < CENT
-        worths.append(portfolio.state.cash + held.quantity * paid)
+        worths.append(desk.accounts.cash + held.quantity * paid)
     finish(run.write(), {}, report=False)
     finish(run.root, {}, report=False)
     with (run.root / "trades.csv").open(encoding="utf-8", newline="") as file:
         rows = list(csv.DictReader(file))
-    assert sum(Decimal(row["pnl"]) for row in rows) == portfolio.state.realised
+    assert sum(Decimal(row["pnl"]) for row in rows) == desk.accounts.realised
     assert all(abs(Decimal(row["equity"]) - worth) < CENT for row, worth in zip(rows, worths, strict=True))
 
 

@@ -414,7 +414,7 @@ def test_a_difference_from_the_venue_is_one_alert_until_the_book_is_resumed() ->
         )
         return world.run(seconds)
 
-    found = faults.on_difference_found(breakers(), replace(full(DifferenceFound), seq=1))
+    found = emitted(record, replace(full(DifferenceFound), seq=1))
     assert world.deliver(*found) == ["[critical] an invariant is violated"]
     assert report_for(100, problem="they differ", has_difference=True) == []
     assert report_for(100, problem="timed out") == ["[critical] orders do not reach the venue"]

@@ -26,6 +26,8 @@ MAX_PRICES = 5
 """Number of instruments whose prices are shown behind one event."""
 _ON_PRICES = frozenset({"drawdown", "daily_loss", "rolling_loss", "flash_move", "fast_move", "spread", "data_gap"})
 """The breakers that measure prices."""
+_CAUSES = ("signals", "risk-decisions", "control", "targets", "fills")
+"""The topics of the events that a decision may name as its cause. Clock ticks are not kept."""
 _TEXTS = ("news", "tweets")
 _REFERENCES = {
     "order": ("orders",),
@@ -154,7 +156,7 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
 def _behind_trade(timeline: Timeline, event: Event) -> Iterator[Event]:
     """Yield the target behind a proposal, or the similar trades and the person's answer behind risk's decision."""
     if isinstance(event, decisions.TradeProposed):
-        if origin := timeline.get(event.cause, ("signals", "control", "targets")):
+        if origin := timeline.get(event.cause, _CAUSES):
             if event.weight is not None:
                 yield from timeline.between(origin.seq, origin.seq, PortfolioScaled)
             yield origin
@@ -166,14 +168,15 @@ def _behind_trade(timeline: Timeline, event: Event) -> Iterator[Event]:
         yield from (x for x in timeline.between(since, event.seq, control.TradeDeclined) if x.confirmation in asked)
 
 
-def _is_of_tick(event: Event) -> bool:
+def _is_of_tick(timeline: Timeline, event: Event) -> bool:
     """Return whether a decision names only the clock tick that has ended its moment."""
-    return isinstance(event, _Decided) and event.cause.startswith(control.clock_id(event.book, event.observed_at))
+    is_at_tick = isinstance(event, _Decided) and timeline.moment_of(event.seq)[1] == event.seq
+    return is_at_tick and timeline.get(event.cause, _CAUSES) is None
 
 
 def _behind_tick(timeline: Timeline, event: Event) -> Iterator[Event]:
     """Yield what has changed in the moment of such a decision."""
-    if _is_of_tick(event):
+    if _is_of_tick(timeline, event):
         moment = timeline.between(timeline.moment_of(event.seq)[0], event.seq, Event)
         yield from (each for each in moment if _bears_on(each, event) and not timeline.is_refused(each))
 
@@ -211,7 +214,7 @@ def _prices(timeline: Timeline, event: Event) -> Iterator[Event]:
     elif isinstance(event, decisions.BreakerTripped):
         if event.rule in _ON_PRICES:
             names = sorted(timeline.held_at(seq)) if event.key == event.book else [event.key]
-    elif isinstance(event, decisions.TradeProposed) or _is_of_tick(event):
+    elif isinstance(event, decisions.TradeProposed) or _is_of_tick(timeline, event):
         names = [event.key]
     for prices in () if timeline.is_sampled else filter(None, map(timeline.market.get, names[:MAX_PRICES])):
         row = prices.row_at(seq)
@@ -254,7 +257,7 @@ def _effects(timeline: Timeline, event: Event) -> Iterator[Event]:
         yield from timeline.answers_to(event.id)
     if not timeline.is_refused(event):
         tick = timeline.moment_of(event.seq)[1]
-        yield from (x for x in timeline.between(tick, tick, Event) if _is_of_tick(x) and _bears_on(event, x))
+        yield from (x for x in timeline.between(tick, tick, Event) if _bears_on(event, x) and _is_of_tick(timeline, x))
     if isinstance(event, control.TradeConfirmed | control.TradeDeclined | PortfolioScaled):
         kinds = decisions.TradeProposed, decisions.TradeApproved, decisions.TradeRejected
         decided: list[Event] = timeline.after(event.seq - 1, MAX_SEARCHED, kinds)

@@ -6,7 +6,6 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
-from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -100,7 +99,7 @@ def marked_equity(
     priced: Priced,
     closes: Mapping[str, float],
 ) -> tuple[Ints, Floats]:
-    """Return only the times and the equity of `Marking`. This needs no events for the marks that scans passed."""
+    """Return only the times and the equity of `Marking`. A sweep needs no more, and no temporary file."""
     start = max(first_clock, priced.first)
     times, equity = [start], [float(book.cash)]
     positions: dict[str, PositionChanged] = {}
@@ -108,11 +107,9 @@ def marked_equity(
     for e in events:
         if isinstance(e, PositionChanged):
             unmarked = positions[e.instrument] = e
-            continue
-        at, values = [_minute(e)], [e.equity]
-        if (first := bisect_right(at, start)) < len(at):
-            times += at[first:]
-            equity += map(float, islice(values, first, None))
+        elif (at := _minute(e)) > start:
+            times.append(at)
+            equity.append(float(e.equity))
             unmarked = None
     if unmarked:
         times.append(max(times[-1], priced.last, start + 1))

@@ -15,6 +15,7 @@ from quorum.agents.series.portfolio import PortfolioDefinition
 from quorum.agents.settings import strategy_of
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
@@ -43,6 +44,11 @@ class SavedStrategy(Struct):
     rolled_into: list[str]
     warnings: list[str]
     checks_series: bool
+
+
+def rebalances(before: Book, after: Book) -> bool:
+    """Return whether new settings may change a portfolio's weights or their sizes."""
+    return any(getattr(before, name) != getattr(after, name) for name in ("strategy", "instruments", "cash", "risk"))
 
 
 class StrategyHost:
@@ -212,7 +218,7 @@ class StrategyHost:
         """
         before, book, saved = old._desk.book, self._desk.book, unpack(pack(old.saved()), SavedStrategy)
         saved.checks_series = self._checks_series
-        if any(getattr(before, name) != getattr(book, name) for name in ("strategy", "instruments", "cash", "risk")):
+        if rebalances(before, book):
             saved.schedule = Schedule()
         if strategy_of(before) != strategy_of(book):
             saved.schedule, was, now = Schedule(), old.inputs.arguments, declared_state.declared(self.inputs.arguments)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
+from quorum.agents.step import step
 from quorum.api.chart.view import chart_of
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
@@ -24,13 +25,11 @@ from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import TOPIC_OF
-from quorum.strategies.runtime import REPLAY, live
 from quorum.streams.ops.overview import Overview
 from tests.reports.timeline.truth import assert_equal
 from tests.simulation import hostile
 from tests.simulation.actions import with_actions
 from tests.simulation.changing import SimulatedRun
-from tests.simulation.edits import RULES
 from tests.simulation.test_changing import SEEDS, run_of
 from tests.tiers import sampled
 
@@ -60,9 +59,9 @@ def filled(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
 @pytest.mark.parametrize("seed", SEEDS)
 def test_the_state_after_every_entry_is_that_of_the_desk(seed: int) -> None:
     run = run_of(seed)
-    timeline, running = filled(run), RunningBook(run.journal[0].book, runtime=live(RULES))
+    timeline, running = filled(run), RunningBook(run.journal[0].book)
     for entry in run.journal:
-        list(running.process([entry]))
+        running.process(entry)
         assert running.desk
         assert_equal(timeline.state_at(entry.seq), running.desk)
 
@@ -169,7 +168,7 @@ def test_old_marks_take_bounded_memory_and_keep_their_extremes(monkeypatch: pyte
 def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
     timeline = filled(run_of(seed))
     for event in timeline.events[::3]:
-        assert all(step.event.seq <= event.seq for step in chain_of(timeline, event).causes)
+        assert all(each.event.seq <= event.seq for each in chain_of(timeline, event).causes)
         assert all(why_not(timeline, event.seq).instruments.values())
     for instrument in timeline.market:
         times = chart_of(timeline, instrument, timeline.time_at(1), timeline.now, 50, margins=True).candles.time_s
@@ -180,14 +179,14 @@ def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
 def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_timeline(seed: int) -> None:
     scenario, events = hostile.run(with_actions(hostile.managed_scenario_of(seed)))
     journal = [each for each in events if type(each) in hostile.INPUTS]
-    timeline, desk, derived = Timeline(scenario.book), Desk(scenario.book, REPLAY), list[Event]()
+    timeline, desk, derived = Timeline(scenario.book), Desk(scenario.book), list[Event]()
     timeline.last_seq = len(journal)
     add_events(timeline, events)
     for entry in journal:
-        derived += desk.apply(entry)
+        derived += step(desk, entry)
         if entry.observed_at <= scenario.frame.observed_at[-1]:  # after that, answers arrive without a clock
             assert_equal(timeline.state_at(entry.seq), desk)
         if isinstance(entry, ActionTaken):
-            saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
+            saved, desk = desk.snapshot(), Desk(scenario.book)
             desk.restore(saved)
     assert derived == [each for each in events if type(each) not in hostile.INPUTS]

@@ -4,41 +4,55 @@ from __future__ import annotations
 
 import pytest
 
-from quorum.agents.common.limits import fall_pct
-from quorum.agents.common.records import DAY_START, HIGHEST
+from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.risk.breakers.board import ACTION_OF
+from quorum.agents.goals.votes import vote_on
+from quorum.agents.risk.permits import awaiting_person
 from quorum.reports.state import BookState
+from quorum.reports.timeline.run_loader import add_events
+from quorum.reports.timeline.timeline import Timeline
+from tests.agents.scene import Scene
 
 
 def assert_equal(state: BookState, desk: Desk) -> None:
-    risk, consensus = desk.view.risk, desk.view.voting.consensus
-    portfolio, breakers, name = desk.portfolio, desk.risk.state.breakers, desk.book.name
-    assert (state.cash, state.equity) == (desk.view.cash(), desk.view.equity())
-    assert [each.quantity for each in state.instruments] == [each.quantity for each in portfolio.state.positions]
-    assert {each.order.id: (each.filled, each.is_canceling) for each in state.orders} == {
-        id: (order.filled, order.canceling) for id, order in desk.orders.state.working.items()
+    consensus, breakers = desk.voting.consensus, desk.breakers
+    assert (state.cash, state.equity) == (desk.cash(), desk.equity())
+    assert [each.quantity for each in state.instruments] == [each.position.quantity for each in desk.listed]
+    assert {each.order.id: (each.order.quantity - each.filled, each.is_canceling) for each in state.orders} == {
+        id: (order.open, order.is_canceling)
+        for each in desk.listed
+        for id, order in (each.orders.working | each.orders.protective).items()
     }
+    constraints = {desk.book.name: breakers.constraints} | {each.name: each.constraints for each in desk.listed}
     assert {(each.rule, each.key): (each.until, each.action) for each in state.breakers} == {
-        (trip.reason, trip.instrument or name): (0 if trip.until == NEVER else trip.until, ACTION_OF[trip.effect])
-        for trip in risk.set_by("breaker")
+        (name, key): (0 if trip.until == NEVER else trip.until, trip.action)
+        for key, own in constraints.items()
+        for name, trip in own.items()
+        if trip.source == "breaker"
     }
-    assert {each.id for each in state.confirmations} == set(risk.waiting)
-    assert (state.halt is not None) == bool(risk.set_by("operator"))
-    assert state.changed_limits == risk.changes
-    assert [each.signal for each in state.instruments] == [
-        desk.view.strategy.votes.get(each) for each in desk.view.instruments
-    ]
+    asked = {permit.id for each in desk.listed for permit in awaiting_person(each)}
+    assert {each.id for each in state.confirmations} == asked
+    assert (state.halt is not None) == any(each.source == "operator" for each in breakers.constraints.values())
+    assert state.changed_limits == breakers.changed_limits
+    assert [each.signal for each in state.instruments] == [vote_on(desk, each) for each in desk.listed]
     if not desk.book.analysts.screen:
         assert [each.deadline_at for each in state.questions] == [e.deadline_at for e in consensus.open.values()]
     if desk.book.breakers.max_drawdown_pct is not None:
-        fall = max(0.0, fall_pct(float(state.equity), float(breakers.marks[HIGHEST])))
+        fall = max(0.0, fall_pct(float(state.equity), breakers.peak))
         assert state.drawdown_pct == pytest.approx(fall, abs=1e-6)
+
+
+def timeline_of(scene: Scene) -> Timeline:
+    """Return what a scene has logged so far."""
+    timeline = Timeline(scene.desk.book)
+    add_events(timeline, scene.journal + scene.emitted)
+    timeline.last_seq = scene.desk.seq
+    return timeline
 
 
 def daily_profit(desk: Desk) -> float | None:
     """Return today's profit as the daily-loss breaker measures it; None if the book has no such breaker."""
     if desk.book.breakers.max_daily_loss_pct is None:
         return None
-    return float(desk.view.equity()) - float(desk.risk.state.breakers.marks[DAY_START])
+    return float(desk.equity()) - desk.breakers.day_start

@@ -10,7 +10,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from quorum.agents.settings import started
@@ -58,6 +58,13 @@ def scripts(draw: st.DrawFn, max_rows: int = 120) -> Script:
     return Script(market, draw(books(market)), tuple(sorted(turns)))
 
 
+def screened_and_confirmed() -> Script:
+    """Return a script with the events that few random ones have."""
+    market = Market(seed=1, rows=80)
+    book = market.book(analysts={"every_min": 1, "screen": "m2"}, risk={"confirm_above_notional": 100.0})
+    return Script(market, book, tuple((row, "none") for row in range(1, market.rows) for _ in range(3)))
+
+
 def play(script: Script, restarts: Random | None = None) -> tuple[Scene, Steps]:
     """Send every row and every outside event as a moment, with random restarts if `restarts` is given."""
     scene, frame, steps = Scene(script.book), script.market.frame(), Steps()
@@ -84,6 +91,7 @@ def play(script: Script, restarts: Random | None = None) -> tuple[Scene, Steps]:
 @pytest.mark.slow
 @settings(max_examples=60)
 @given(scripts())
+@example(screened_and_confirmed())
 def test_rows_and_events_give_the_same_answers_and_state(script: Script) -> None:
     (scene, _), desk, rows, answers = play(script), started(script.book), script.market.frame().rows(), list[Event]()
     for entry in scene.journal:
@@ -97,6 +105,7 @@ def test_rows_and_events_give_the_same_answers_and_state(script: Script) -> None
 @pytest.mark.slow
 @settings(max_examples=sized(20, nightly=40))
 @given(scripts(), st.integers(0, 2**32 - 1))
+@example(screened_and_confirmed(), 0)
 def test_restarts_change_neither_answers_nor_state(script: Script, seed: int) -> None:
     assert play(script, Random(seed))[1] == play(script)[1]
 
@@ -104,6 +113,7 @@ def test_restarts_change_neither_answers_nor_state(script: Script, seed: int) ->
 @pytest.mark.slow
 @settings(max_examples=sized(20, nightly=40))
 @given(scripts())
+@example(screened_and_confirmed())
 def test_a_clock_tick_that_is_not_due_orders_nothing(script: Script) -> None:
     """Whatever calls for an order must therefore set `due`."""
     desk = started(script.book)
@@ -153,6 +163,7 @@ def test_generated_scripts_cover_the_expected_event_types() -> None:
 
     @settings(max_examples=60)
     @given(scripts())
+    @example(screened_and_confirmed())
     def collect(script: Script) -> None:
         seen.update(kinds(play(script)[0].emitted))
 

@@ -137,7 +137,11 @@ class Run:
             log.follow = tally.follow
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
         data = Data.streamed(self.book, source, past, settings.passages)
-        engine = self.engine = Backtest(self.book, data, gateway, sink=log)
+        try:
+            engine = self.engine = Backtest(self.book, data, gateway, sink=log)
+        except BaseException:  # a model does not load, or the warm-up fails
+            log.close()
+            raise
         engine.stop = self._stopped.is_set()
 
         def show() -> None:

@@ -13,6 +13,8 @@ from quorum.agents.series.graph import Graph
 from quorum.agents.series.streaming import Indicators
 from quorum.agents.state.trading import Candle
 
+_OWN_BARS_ONLY = "an indicator may read only the candles of one instrument and timeframe"
+
 
 class Columns:
     """Follows the bars of one instrument, in one timeframe. Each call continues where the last one ended."""
@@ -21,8 +23,8 @@ class Columns:
         """Raise TypeError or ValueError unless each series is a single number that follows from those bars."""
         graph = Graph([""], bar_s)
         self.inputs = {name: graph.number(name, each, 0) for name, each in series.items()}
-        if graph.timeframes[1:] or graph.reads("member", "tone", "published", "position") or graph.dividends:
-            raise ValueError("an indicator may read only the candles of one instrument and timeframe")
+        if graph.timeframes[1:] or graph.reads("tone", "published", "position") or graph.dividends:
+            raise ValueError(_OWN_BARS_ONLY)
         self.indicators, self._maker, self._bar_s = Indicators(graph), BarMaker(0, None, bar_s), bar_s
 
     def __call__(self, bars: Floats) -> dict[str, Floats]:
@@ -40,4 +42,7 @@ class Columns:
 
 def column_of(series: Series, bars: Floats, bar_s: int) -> Floats:
     """Return an indicator's value after each of some bars. See `Columns`."""
-    return Columns(bar_s, {"indicator": series})(bars)["indicator"]
+    columns = Columns(bar_s, {"indicator": series})
+    if columns.indicators.graph.reads("member"):  # it would compare the instrument with itself
+        raise ValueError(_OWN_BARS_ONLY)
+    return columns(bars)["indicator"]

@@ -6,9 +6,9 @@ from functools import lru_cache
 
 import numpy as np
 
-from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.calendar import Calendar, weekday_of
 from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import FIRST_MONDAY_S, MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
+from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
 from quorum.agents.series.define import Bar
 from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_S
@@ -32,7 +32,8 @@ class BarMaker:
     def __init__(self, index: int, calendar: Calendar | None, length_s: int) -> None:
         self._index, self._calendar, self._is_long = index, calendar, length_s >= DAY_S
         self._period_s = max(period_of_bars(length_s), DAY_S)
-        self._opens = self._closes = 0
+        self._opens = self._closes = self._midnight = 0
+        self._weekday = weekday_of(0)
         self._dates: _Dates = 0, 0, 0.0, False, False, 0
 
     def make(self, bar: Candle) -> Bar:
@@ -40,6 +41,9 @@ class BarMaker:
         start = bar.start
         if start >= self._closes:
             self._turn_to(start)
+        if (second := start - self._midnight) >= DAY_S:
+            days, second = divmod(start, DAY_S)
+            self._midnight, self._weekday = start - second, weekday_of(days)
         month, day, since_open, is_last_of_week, is_last_of_month, days_to_next = self._dates
         to_close = 0.0
         if not self._is_long and bar.end < self._closes:
@@ -51,8 +55,8 @@ class BarMaker:
             bar.close,
             bar.volume,
             float(start),
-            start % DAY_S / HOUR_S,
-            (start - FIRST_MONDAY_S) % WEEK_S // DAY_S,
+            second / HOUR_S,
+            self._weekday,
             self._index,
             month,
             day,

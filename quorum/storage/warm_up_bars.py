@@ -13,6 +13,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.storage.warm_up_events import History, bar_tables
+from quorum.strategies.host.loading import Load, load_file
 
 CLOSED_NS = 4 * NS_PER_DAY
 """Longest time for which a market that is not always open may be closed."""
@@ -21,14 +22,14 @@ SHORT_GAP = 5
 """Number of bars that may always be missing between history and the start of an own rule."""
 
 
-def histories(archive: Place, book: Book, now: int, operator: str) -> list[HistoryGiven]:
+def histories(archive: Place, book: Book, now: int, operator: str, load: Load = load_file) -> list[HistoryGiven]:
     """Return the bars before `now` from an archive or a lake, as one event per instrument of the book.
 
-    This runs the book's files, so it must be a book that the user named.
+    This runs the book's files with `load`. The default is only for a book that the user has named.
 
     Raises ArchiveError if the archive has none of the instruments, or if its last bars are too old for useful averages.
     """
-    history, interval_ns = History(book), book.features.bar_s * NS_PER_S
+    history, interval_ns = History(book, load), book.features.bar_s * NS_PER_S
     needed = history.needed
     gap = max(needed // 10, SHORT_GAP) if book.strategy.code else needed  # a window would hide a longer gap
     first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span

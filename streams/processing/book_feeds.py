@@ -19,7 +19,7 @@ from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.base import derived_event
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import FeedError, LogError, SecretError, UnreachableError
+from quorum.schemas.errors import BookError, FeedError, LogError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved, clock_id
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
@@ -159,7 +159,7 @@ class BookFeeds(Part):
             histories = venue_histories(book, feeds, time.time_ns(), self._operator)
         except UnreachableError:
             raise
-        except (FeedError, SecretError) as error:  # asking again would not help, and other instruments need prices
+        except (BookError, FeedError, SecretError) as error:  # asking again would not help, and the feeds must start
             log.error("the book warms up on live bars", extra={"book": book.name, "error": str(error)})  # noqa: TRY400
             return
         yield from WarmUp(self._log, lambda: histories).turns()

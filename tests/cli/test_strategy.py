@@ -17,7 +17,10 @@ from tests.cli.commands import EXAMPLES, ROOT, quorum, refusal
 from tests.tiers import sampled
 
 PAGE = (ROOT / "docs" / "strategies.md").read_text()
-RULES = [code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@rule" in code]
+RULES = [
+    code for code in re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL) if "@rule" in code and "sklearn" not in code
+]
+"""tests/crosscheck runs the one that needs scikit-learn."""
 BOOK = re.findall(r"```yaml\n(.*?)```", PAGE, re.DOTALL)[0].replace("examples/archive", str(EXAMPLES / "archive"))
 SPAN, HOURS = ("--to", "2024-01-03"), ("--to", "2024-01-01T06")
 

@@ -7,7 +7,7 @@ while a position is open. Equity after every fill and the PnL of a closed positi
 from __future__ import annotations
 
 from collections.abc import Sequence
-from decimal import Decimal
+from decimal import Decimal, localcontext
 from typing import Any, NamedTuple
 
 import msgspec
@@ -15,8 +15,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.portfolio import Portfolio
-from quorum.agents.state.view import View
+from quorum.agents import accounts
+from quorum.agents.common.money import CONTEXT
+from quorum.agents.desk import Desk
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.codec import decode
@@ -82,15 +83,13 @@ def brokered(trades: Sequence[Trade], lot: Decimal, cash: int) -> Account:
 
 
 def booked(trades: Sequence[Trade], lot: Decimal) -> list[PositionChanged]:
-    """Book the trades with the portfolio agent and return the positions that it emits."""
+    """Book the trades in a desk's accounts, and return the positions that it emits."""
     book = Book(name="b", cash=Decimal(CASH), instruments=(Instrument(id=BTC, lot_size=lot),))
-    portfolio = Portfolio(View(book))
-    return [
-        changed
-        for number, trade in enumerate(trades)
-        for changed in portfolio.on_order_filled(_fill(number, trade))
-        if isinstance(changed, PositionChanged)
-    ]
+    desk = Desk(book)
+    with localcontext(CONTEXT):
+        for number, trade in enumerate(trades):
+            accounts.book(desk, desk.listed[0], _fill(number, trade))
+    return [each for each in desk.events if isinstance(each, PositionChanged)]
 
 
 def _fill(number: int, trade: Trade) -> OrderFilled:

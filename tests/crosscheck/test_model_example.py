@@ -20,4 +20,4 @@ def test_the_example_trains_trades_and_passes_an_audit(tmp_path: Path, monkeypat
     with pytest.warns(quorum.CaveatWarning):
         runpy.run_path("model/train.py")
     assert len(quorum.Run("runs/up").trades) > 0
-    assert any("@model" in each for each in audit(Path("runs/up")).trusted)
+    assert not audit(Path("runs/up")).reran

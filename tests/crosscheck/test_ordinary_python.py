@@ -1,17 +1,21 @@
-"""Strategies that call TA-Lib, scikit-learn and an optimizer trade on the reconciling core as in a plain loop."""
+"""Strategies that call TA-Lib, scikit-learn and an optimizer trade as in a plain loop."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 import pytest
 
-from quorum import Bar, portfolio, rule
-from quorum.strategies.host.history import history
+from quorum import Bar, history, portfolio, rule
+from quorum.replay.rule_check import check_rule
+from quorum.schemas.book.code import Code
 from tests.core.runs import daily_book, days, replayed
 from tests.crosscheck.conftest import MISSING_PEER
+from tests.simulation.hostile import frame_of
 
 pd, talib, linear_model, optimize = (
     pytest.importorskip(name, reason=MISSING_PEER)
@@ -81,3 +85,11 @@ def test_an_optimized_portfolio_equals_a_plain_loop() -> None:
         cash, held = cash - change @ OPENS.iloc[n + 1], held + change
     assert float(done.loop.desk.accounts.cash) == pytest.approx(cash, abs=1e-6)
     assert done.held() == held.to_dict()
+
+
+def test_the_documented_refit_keeps_its_model_across_restarts() -> None:
+    page = (Path(__file__).parents[2] / "docs/strategies.md").read_text("utf-8")
+    code = Code.of("mine.py", next(x for x in re.findall(r"```python\n(.*?)```", page, re.DOTALL) if "sklearn" in x))
+    found = dict(check_rule(daily_book(strategy={"rule": code}), code, frame_of(market("A"), ("A/USD@x",)), []))
+    assert "restarts" in found
+    assert "note" not in found, "it has never wanted a position"

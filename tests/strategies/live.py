@@ -25,14 +25,15 @@ class LiveBook:
         self.command(BookChangeRequested, settings=settings_of(book))
         self.answer()
 
-    def journal(self, event: Event) -> list[Event]:
-        """Journal an input, and the clock ticks that it calls for."""
+    def journal(self, *events: Event) -> list[Event]:
+        """Journal the inputs of a moment, and the clock ticks that they call for."""
         first = len(self.emitted)
         self.running.restore(self.running.snapshot())
         if saved := self.follower.snapshot():
             self.follower = Follower(self.book.name, load=load_file)
             assert self.follower.restore(saved)
-        self._append(event)
+        for event in events:
+            self._append(event)
         while self.running.due <= self.now:
             self._append(self._input(ClockTicked))
         return self.emitted[first:]
@@ -41,7 +42,7 @@ class LiveBook:
         """Journal what the host owes, until it owes nothing."""
         emitted: list[Event] = []
         while answers := self.follower.answers(self.now):
-            emitted += self.journal(answers[0])
+            emitted += self.journal(*answers)
         return emitted
 
     def send(self, *events: Event) -> list[Event]:

@@ -28,8 +28,8 @@ def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> 
     frame, found = Frame.of_events(events, playback.desk.instruments), []
     cuts = [i + 1 for i in range(len(events)) if not (in_step and events[i].observed_at in frame.observed_at[i + 1 :])]
     for lo, hi in pairwise([0, *cuts]):
-        for each in playback.play([frame.cut(lo, hi)]):
-            found.append((*each[:5], (each.time - T0 // NS_PER_S) / 60, each.instrument, hi - 1))
+        bars = playback.play([frame.cut(lo, hi)])
+        found += [(*each[:5], (each.time - T0 // NS_PER_S) / 60, each.instrument, hi - 1) for each in bars]
     return found
 
 
@@ -83,7 +83,7 @@ def test_longer_bars_are_the_same_for_a_timeframe_for_the_book_and_for_its_featu
     from_parts, from_bars = (Desk(make_book(features={"bar_s": 300})) for _ in range(2))
     for event in events:
         step(from_parts, event)
-    for _, high, low, close, _, start, _, _ in expected:
-        step(from_bars, bar(start + 5, close, high, low, interval_s=300))
+    for _, high, low, last, _, start, _, _ in expected:
+        step(from_bars, bar(start + 5, last, high, low, interval_s=300))
     measured = attrgetter("bars", "close", "atr", "variance", "ema_fast", "ema_slow", "gain", "loss", "peak")
     assert measured(from_parts.listed[0].market) == measured(from_bars.listed[0].market)

@@ -19,7 +19,7 @@ from tests.strategies.rules import STATE, rule_book, rule_file
 IN_THE_RULE = {
     "ModuleNotFoundError": ["import nompy"],
     "SystemExit": ["raise SystemExit"],
-    "RecursionError": ["wanted(bar, last)"],
+    "RecursionError": ["wanted.function(bar, last)"],
     "MemoryError": ["[0] * 10**15"],
     "ZeroDivisionError": ["1 / 0"],
     "IndexError": ["bar[99]"],

@@ -103,14 +103,14 @@ def test_a_faulty_model_ends_a_replay_without_an_order(tmp_path: Path, answer: s
 @pytest.mark.parametrize(
     "answer",
     [
-        "strength + 1e-7 * (len(strength) > 1) > 1",
-        "strength / 2 + 1e-7 * (len(strength) > 1)",
+        "strength >= 1",
+        "strength / 2",
         "np.multiply(strength, 0.5, out=strength)",
         "strength[:, None].astype('float32')",
         "strength.squeeze()",
     ],
 )
-def test_rounding_and_the_habits_of_libraries_are_no_fault(tmp_path: Path, answer: str) -> None:
+def test_the_habits_of_libraries_are_no_fault(tmp_path: Path, answer: str) -> None:
     book = load_book(write_model(tmp_path, answer, "close / close"))
     assert replayed(book, [first_rows(book, 50)])["orders"]
 

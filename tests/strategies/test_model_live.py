@@ -92,7 +92,8 @@ def test_a_delayed_entry_waits_for_a_silent_model_which_raises_one_alert(tmp_pat
     live = Live(tmp_path)
     live.command(BookPaused)
     assert "TradeRejected" in live.bars() + live.answer()
-    emitted = live.bars() + live.wait(9) + live.command(BookResumed) + live.bars(6)
+    assert ORDER not in live.bars() + live.wait(9) + live.command(BookResumed)
+    emitted = live.bars(6)
     assert (emitted.count(ORDER), emitted.count(ALERT)) == (0, 1)
     assert ORDER in live.answer()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import groupby
 from pathlib import Path
 from random import Random
 
@@ -39,12 +40,10 @@ def market(seed: int) -> Frame:
     """Return bars of which some are missing. For odd seeds they are late, some beyond the wait."""
     rng = Random(seed)
     bars = [
-        bar(
-            minute, rng.uniform(99, 101), key=name, interval_s=60 * BAR_MIN, observed_at=at(minute) + delay_s * NS_PER_S
-        )
+        bar(minute, rng.uniform(99, 101), key=name, interval_s=60 * BAR_MIN, observed_at=at(minute) + delay)
         for minute in range(BAR_MIN, BAR_MIN * BARS + 1, BAR_MIN)
         for name in (NAMES if at(minute) < DELISTING.observed_at else NAMES[:2])
-        for delay_s in [seed % 2 * rng.choice((1, 2, 3, 4, 100))]
+        for delay in [seed % 2 * (rng.choice((1, 2, 3, 4, 100)) * NS_PER_S + NAMES.index(name))]
         if minute == BAR_MIN or rng.random() < 0.8
     ]
     return Frame.of_events(sorted(bars, key=lambda each: each.observed_at), NAMES)
@@ -79,10 +78,11 @@ def test_a_model_ranks_like_a_rule(tmp_path: Path, seed: int) -> None:
     assert by_row.lines == log.lines
 
     live, entries = LiveBook(book, at(0)), [*(frame.event(row, "", 0) for row in range(len(frame))), DELISTING]
-    for entry in sorted(entries, key=lambda each: each.observed_at):
-        while (due := live.follower.due) < entry.observed_at:
+    for time, moment in groupby(sorted(entries, key=lambda each: each.observed_at), lambda each: each.observed_at):
+        while (due := live.follower.due) < time:
             live.send(ClockTicked(id=f"t{live.seq}", key=book.name, occurred_at=due, observed_at=due))
-        live.send(entry)
+        live.journal(*moment)
+        live.answer()
     assert turns(live.emitted) == whole
 
     (tmp_path / "dip.py").write_text(SAME_RULE)

@@ -145,7 +145,7 @@ CASES = {
     "lapses too": (once("LONG", "Want(FLAT, limit=105, bars=1)"), [100, 100, 101, 106], "2:100@100"),
     "or gives way": (once("LONG", "Want(FLAT, limit=105)", "FLAT"), [100, 100, 101, 106], "2:100@100 4:-100@101"),
     "safety orders": (
-        "return [0.25, Want(0.5, limit=96, take_profit_pct=2), Want(1, limit=90, take_profit_pct=2)] if n < 5 else FLAT",
+        "return [0.25, *(Want(x, limit=at, take_profit_pct=2) for x, at in ((0.5, 96), (1, 90)))] if n < 5 else FLAT",
         [100, 95, 89, 90, 90],
         "2:25@100 2:25@96 3:50@90",
     ),

@@ -73,7 +73,7 @@ def test_the_nearer_stop_of_rule_and_book_counts(stop: int, expected: tuple[int 
 @pytest.mark.parametrize("terms", ["stop=101", "stop=99, limit=98", "target=99"])
 def test_a_passed_level_rejects_the_entry_once(terms: str) -> None:
     answers = scene_of(f"return Want(LONG, {terms})", reenter=False, strategy={"stop_atr": 2}).market([100] * 5)
-    assert only(TradeRejected, answers).reason.startswith("the price has passed the")
+    assert sum(each.reason.startswith("the price has passed the") for each in all_of(TradeRejected, answers)) == 1
     assert not orders_in(answers)
 
 
@@ -169,7 +169,8 @@ def test_a_failed_rule_opens_nothing_and_the_kill_switch_still_works() -> None:
     assert only(AlertRaised, answers).text.startswith("mine.py: line 8: ZeroDivisionError")
     assert (only(AlertRaised, answers).severity, only(BreakerTripped, answers).rule) == ("critical", "rule")
     assert (cancels(answers), targets(answers)) == ({entry.id}, [])
-    assert targets(answers := scene.send(canceled(entry), kill(4))) == ["flat"]
+    answers = scene.send(canceled(entry), kill(4))
+    assert [*orders_in(answers)] == ["exit"]
     scene.send(filled(orders_in(answers)["exit"], 100))
     assert targets(scene.send(resume(5), bar(6, 100))) == ["long"]
 

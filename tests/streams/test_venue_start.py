@@ -8,25 +8,26 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from decimal import Decimal
+from operator import attrgetter
 from typing import Any
 
-import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.common.records import BARS
 from quorum.connectors.feeds.ccxt_exchange import Traits
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.from_instruments import implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind
 from quorum.connectors.feeds.watchdog import InstrumentWatch
+from quorum.connectors.files.trust import trust
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeRejected
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
+from quorum.strategies.runtime import UntrustedError
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.feed_history import check_feeds, history_ends, venue_histories
 from quorum.streams.processing.book_feeds import FeedPlan
@@ -39,7 +40,8 @@ from tests.agents.scene import all_of, only
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
 from tests.strategies.rules import rule_book, rule_file
-from tests.streams.test_live_rules import book_with, feed
+from tests.streams.live_book import LiveBook
+from tests.streams.test_live_rules import book_with
 
 LIMITS = {"max_order_notional": 1, "max_position_notional": 1, "max_orders_per_day": 1, "max_daily_loss": 1}
 
@@ -92,9 +94,9 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str], Venue]]:
         yield lambda exchange: Venue(exchange, stack)
 
 
-def rows_of(host: BookHost) -> Any:
+def market_of(host: BookHost) -> Any:
     assert host.running.desk is not None
-    return host.running.desk.market.state.rows
+    return host.running.desk.listed[0].market
 
 
 def test_instruments_imply_feeds_unless_one_is_given() -> None:
@@ -157,24 +159,28 @@ def test_history_and_feed_give_the_book_each_bar_of_the_venue_once(
     assert [type(event) for event in live] == [BarClosed] * 3 + [QuoteTicked]
     assert only(QuoteTicked, live).ask_size > 0
 
-    host, reference = BookHost("book", book), BookHost("book", book)
-    feed(host, *given, *live)
+    host, reference = LiveBook(book), LiveBook(book)
+    host.send(*given, *live)
     count = 4 * book.features.ema_slow + 3
     closed = list(candles(venue.simulation.engine.tape[venue.key], bar_s))
     closed = [each for each in closed if (each.start_s + bar_s + 2) * NS_PER_S <= venue.clock()][-count:]
     for n, each in enumerate(closed):
         _, high, low, close = map(float, each.prices)
-        feed(reference, bar(n * bar_s / 60, close, high, low, venue.key, interval_s=bar_s))
-    assert rows_of(host)[0, BARS] == count
-    assert np.array_equal(rows_of(host)[0, BARS : BARS + 8], rows_of(reference)[0, BARS : BARS + 8])
+        reference.send(bar(n * bar_s / 60, close, high, low, venue.key, interval_s=bar_s))
+    assert market_of(host).bars == count
+    measured = attrgetter("bars", "close", "close_before", "atr", "variance", "ema_fast", "ema_slow", "gain", "loss")
+    assert measured(market_of(host)) == measured(market_of(reference))
 
 
 def test_a_rule_decides_on_the_newest_closed_bar_at_once(start: Callable[[str], Venue]) -> None:
     venue = start("binance")
     book = book_with("sma(30)", instruments=[venue.key])
-    feeds, host = implied_feeds(book, {}, venue.url), BookHost("book", book)
-    assert feed(host, *venue_histories(book, feeds, venue.clock(), "ann")) == []
-    decided = feed(host, *venue.listen(feeds, {}))
+    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book)
+    with pytest.raises(UntrustedError):
+        venue_histories(book_with("1 / 0", instruments=[venue.key]), feeds, venue.clock(), "ann")
+    trust(*book.code)
+    assert not all_of(PositionWanted, host.send(*venue_histories(book, feeds, venue.clock(), "ann")))
+    decided = host.send(*venue.listen(feeds, {}))
     assert (only(PositionWanted, decided).position, only(TradeApproved, decided).observed_at) == (1.0, venue.clock())
 
 
@@ -184,32 +190,32 @@ def test_missed_bars_fill_the_indicators_but_open_no_position(
 ) -> None:
     venue = start("binance")
     book = book_with("sma(3)", instruments=[venue.key], features={"bar_s": bar_s}, defaults="recommended", breakers={})
-    feeds, host = implied_feeds(book, {}, venue.url), BookHost("book", book)
+    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book)
     given = venue_histories(book, feeds, venue.clock(), "ann")
-    feed(host, *given)
-    before = rows_of(host)[0, BARS]
+    host.send(*given)
+    before = market_of(host).bars
     venue.run(8 * bar_s, bar_s // 4)
     venue.run(late_s, 60)
     *missed, newest = all_of(BarClosed, venue.listen(feeds, history_ends(given)))
-    decided = feed(host, *missed, *([newest] if late_s else []))
-    assert rows_of(host)[0, BARS] == before + 8 + bool(late_s)
+    decided = host.send(*missed, *([newest] if late_s else []))
+    assert market_of(host).bars == before + 8 + bool(late_s)
     assert not all_of(TradeApproved, decided)
     assert {each.reason for each in all_of(TradeRejected, decided)} == {"stale price"}
 
     venue.run(bar_s + 10 - venue.clock() // NS_PER_S % bar_s if late_s else 0, 10)
     since = {stream: end._replace(occurred_at=newest.occurred_at) for stream, end in history_ends(given).items()}
     prompt = all_of(BarClosed, venue.listen(feeds, since)) if late_s else [newest]
-    assert only(TradeApproved, feed(host, *prompt)).observed_at == venue.clock()
+    assert only(TradeApproved, host.send(*prompt)).observed_at == venue.clock()
 
 
 @pytest.mark.parametrize(("limit_s", "enters"), [(300, False), (1_200, True)])
 def test_a_book_may_allow_for_a_delayed_feed(limit_s: int, enters: bool) -> None:
-    host = BookHost("book", book_with("sma(1)", risk={"max_price_age_s": limit_s}))
+    host = LiveBook(book_with("sma(1)", risk={"max_price_age_s": limit_s}))
     closed = bar(1, 100.0)
     late = replace(
         closed, observed_at=closed.occurred_at + (limit_s - 250) * NS_PER_S + (0 if enters else 11 * NS_PER_S)
     )
-    assert bool(all_of(TradeApproved, feed(host, late))) == enters
+    assert bool(all_of(TradeApproved, host.send(late))) == enters
 
 
 def test_a_perpetual_gets_the_funding_since_its_history(start: Callable[[str], Venue]) -> None:

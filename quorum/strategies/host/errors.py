@@ -31,7 +31,8 @@ def described(error: BaseException) -> str:
             text = text.replace(value, f"${name}")
     if not text or not isinstance(error, TypeError | ValueError | SyntaxError | QuorumError):
         text = f"{type(error).__name__}: {text}".removesuffix(": ")
-    return _line_of(error) + re.sub(r"://\S+", "://...", text.strip().partition("\n")[0])
+    first_line = "".join(filter(str.isprintable, text.strip().partition("\n")[0]))
+    return _line_of(error) + re.sub(r"://\S+", "://...", first_line)
 
 
 def for_topic(error: BaseException) -> str:

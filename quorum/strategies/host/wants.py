@@ -64,7 +64,7 @@ def _contradiction(want: Want) -> str:
     if want.bars and (want.bars % 1 or not (want.limit or want.trigger)):
         return f"bars={want.bars:g}; give a whole number, and only beside a `limit` or a `trigger`"
     is_unreachable = want.position < 0.0 and (want.take_profit_pct or 0.0) > _PERCENT[1]
-    return "a target_pct of 100 or more for a short position; give less" if is_unreachable else ""
+    return "a take_profit_pct of 100 or more for a short position; give less" if is_unreachable else ""
 
 
 def leg_of(want: Want, shares: float, *, reduces: bool = False) -> Leg:

@@ -114,8 +114,10 @@ class FollowerProcess:
     def _call(self, method: str, *values: bytes) -> list[bytes]:
         try:
             self._pipe.send((method, values))
-            for _ in range(round(HUNG_S / POLL_S)):  # counted, because time also passes while both are suspended
+            waited_s = 0.0  # counted, because time also passes while both processes are suspended
+            while waited_s < HUNG_S:
                 if not self._pipe.poll(POLL_S):
+                    waited_s += POLL_S if self.code else 0.0
                     continue
                 reply: _Reply | str = msgspec.msgpack.decode(self._pipe.recv_bytes(MAX_REPLY_BYTES), type=_Reply | str)
                 if isinstance(reply, _Reply):

@@ -18,7 +18,7 @@ from typing import NamedTuple, Protocol
 
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import BookResumed
+from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.strategies.host.follower import Follower
 from quorum.strategies.library import library
@@ -85,10 +85,11 @@ class HostedBook:
             self.position, self.now = batch.end, batch.entries[-1].observed_at
         return batch.entries[0].seq <= seq + 1
 
-    def is_retried_by(self, batch: Batch) -> bool:
-        """Return whether an operator resumes the book while its code is not loaded, for example after trusting it."""
+    def is_retried_by(self, batches: Iterable[Batch]) -> bool:
+        """Return whether an operator resumes the book with the same code that is not loaded, as after trusting it."""
         follower = self.follower
-        return not follower.is_loaded and any(type(x) is BookResumed and x.seq > follower.seq for x in batch.entries)
+        kinds = {type(entry) for batch in batches for entry in batch.entries if entry.seq > follower.seq}
+        return not follower.is_loaded and BookResumed in kinds and BookChangeRequested not in kinds
 
     def save(self, to: StrategyLog, now: int) -> None:
         """Save the state, if there is one."""
@@ -118,9 +119,9 @@ class Followers:
         self.books.pop(name, None)
         self.dropped.add(name)
 
-    def process(self, batches: Iterable[tuple[str, Batch]]) -> None:
-        """Take the newest entries, each batch with the name of its book."""
-        advanced, lost = set[str](), set[str]()
+    def process(self, batches: Iterable[tuple[str, Batch]], starting: Iterable[str] = ()) -> None:
+        """Take the newest entries, each batch with the name of its book. Books that are `starting` need none."""
+        advanced, lost = set[str](), set(starting)
         for name, batch in batches:
             book = self.books.get(name)
             if book is None or batch.entries[-1].seq > book.follower.seq:
@@ -150,7 +151,8 @@ class Followers:
     def _answer(self, books: Sequence[HostedBook]) -> None:
         now = self._clock()
         self._log.publish([answer for book in books for answer in book.follower.answers(now)])
-        if unsaved := next((book for book in books if now >= book.save_at), None):  # the others would wait for more
+        due = (book for book in books if now >= book.save_at and book.follower.is_loaded)
+        if unsaved := next(due, None):  # one at a time, because the other books wait meanwhile
             unsaved.save(self._log, now)
         for book in books:
             if book.follower.has_ended:
@@ -163,7 +165,7 @@ class Followers:
         self._log.close()
 
 
-class IsolatedBook(threading.Thread):
+class IsolatedBook:
     """Feeds the process of one book, and replaces it if it is lost.
 
     Code that hangs, or crashes twice at the same entry, would do so at every attempt. It is banned until the book is
@@ -171,7 +173,8 @@ class IsolatedBook(threading.Thread):
     """
 
     def __init__(self, book: str, connect: Callable[[], StrategyLog], clock: Callable[[], int]) -> None:
-        super().__init__(name=f"strategy of {book}", daemon=True)
+        self._name = f"strategy of {book}"
+        self.thread = threading.Thread(target=self._run, name=self._name, daemon=True)
         self._book, self._connect, self._clock = book, connect, clock
         self._waiting = deque[Batch](maxlen=MAX_WAITING)
         self._wake, self._stopping = threading.Event(), threading.Event()
@@ -194,12 +197,12 @@ class IsolatedBook(threading.Thread):
         if self._process:
             self._process.kill()
 
-    def run(self) -> None:
+    def _run(self) -> None:
         while not self._stopping.is_set():
             try:
                 self._run_process()
             except Exception as error:  # noqa: BLE001 - a new process starts from the log, whatever has failed
-                log.warning("restarting after a failure", extra={"part": self.name, "error": str(error)})
+                log.warning("restarting after a failure", extra={"part": self._name, "error": str(error)})
                 self._stopping.wait(RETRY_S)
 
     def _run_process(self) -> None:
@@ -215,14 +218,15 @@ class IsolatedBook(threading.Thread):
             process.close()
 
     def _follow(self, followers: Followers) -> None:
+        followers.process((), starting=[self._book])
         while not (self._stopping.is_set() or followers.dropped):
-            self._wake.wait()
             self._wake.clear()
             batches = [self._waiting.popleft() for _ in range(len(self._waiting))]
-            if (book := followers.books.get(self._book)) and any(map(book.is_retried_by, batches)):
+            if followers.books[self._book].is_retried_by(batches):
                 self._banned.clear()
                 return
             followers.process((self._book, batch) for batch in batches)
+            self._wake.wait(1.0)
         self._stopping.set()
         followers.close()
 
@@ -251,7 +255,7 @@ class Strategies:
         if book.name not in self._isolated:
             self._followers.drop(book.name)
             self._isolated[book.name] = IsolatedBook(book.name, self._connect, self._clock)
-            self._isolated[book.name].start()
+            self._isolated[book.name].thread.start()
         return "it runs in its own process"
 
     def save(self) -> None:
@@ -264,7 +268,7 @@ class Strategies:
         for isolated in self._isolated.values():
             isolated.stop()
         for isolated in self._isolated.values():
-            isolated.join(max(until - time.monotonic(), 0.0))
+            isolated.thread.join(max(until - time.monotonic(), 0.0))
             isolated.kill()
 
 

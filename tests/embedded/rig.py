@@ -34,7 +34,9 @@ BOOK = make_book(
 
 
 class Rig:
-    def __init__(self, event_log: EmbeddedLog, now: int) -> None:
+    def __init__(self, event_log: EmbeddedLog, now: int, *, isolates: bool = False) -> None:
+        """Unless it `isolates` a user's code in a process, that runs in the test's turns."""
+        self._isolates = isolates
         self.log, self.now, self._numbers = event_log, now, count()
         self._start()
 
@@ -48,9 +50,11 @@ class Rig:
         self.host = Host(self.log, lambda: self.now)
         self.host.recover()
         self.strategy = Strategy(self.log, lambda: self.now)
+        if not self._isolates:
+            vars(self.strategy._strategies)["_isolate"] = lambda _: ""
 
     def turn(self) -> None:
-        """Journal what waits, and then the answer of a library rule. A user's code answers in its own time."""
+        """Journal what waits, and then the strategy's answer. A process answers in its own time."""
         self.host.turn()
         self.strategy.turn()
         if self.host.inbox.oldest(1):
@@ -114,11 +118,11 @@ class Rig:
 
 
 @contextmanager
-def running(book: Book = BOOK, now: int = at(0), *, name: str = "") -> Iterator[Rig]:
+def running(book: Book = BOOK, now: int = at(0), *, name: str = "", isolates: bool = False) -> Iterator[Rig]:
     """Start a book in the test's own folder of books."""
     event_log = EmbeddedLog.of(name or book.name)
     with closing(event_log.store), event_log.store.owned():
-        rig = Rig(event_log, now)
+        rig = Rig(event_log, now, isolates=isolates)
         rig.apply(book)
         try:
             yield rig

@@ -7,13 +7,13 @@ from typing import NamedTuple, cast
 
 import msgspec
 
-from quorum.strategies.host.host import Host
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
+from quorum.agents.step import see
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
+from quorum.replay.engine import MARKET_RANK, Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.book import Book
@@ -21,6 +21,7 @@ from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.storage.log import JOURNAL
+from quorum.strategies.host.host import Host
 from quorum.streams.paper.account import Order
 from tests.replay.market import Market, book_of
 from tests.replay.memorylog import MemoryLog
@@ -41,9 +42,16 @@ class History(NamedTuple):
 class LiveOrder(Engine):
     """Replay in the only order that a live journal can have: a fill follows the row that shows it."""
 
-    def _match_row(self, frame: Frame, row: int) -> bool:
-        self._push(*self.exchange.on_row(frame, row))
-        return False
+    def _run_rows(self, frame: Frame, lo: int, hi: int) -> None:
+        for i, row in enumerate(frame.rows(lo, hi), lo):
+            if self._closed and row[4] > self.now:
+                self._answer(self.now)
+            self._run_until(row[4], MARKET_RANK)
+            if self.exchange.next_touch(frame, i, i + 1) == i:
+                self._push(self.exchange.on_row(frame, i))
+            else:
+                self.exchange.absorb(frame, i, i + 1)
+            self._closed += [(self.desk.listed[row[1]], bar) for bar in see(self.desk, row)]
 
     def _finish(self) -> None:
         """Leave pending work pending: the journal ends with the last row."""

@@ -28,14 +28,24 @@ def test_the_manual_contains_the_current_permission_table() -> None:
 
 @pytest.mark.parametrize(
     ("topic", "writers"),
-    [("journal", ["sequencer"]), ("orders", ["desk"]), ("control", ["operator"]), ("books", ["desk"]), ("targets", ["strategy"])],
+    [
+        ("journal", ["sequencer"]),
+        ("orders", ["desk"]),
+        ("control", ["operator"]),
+        ("books", ["desk"]),
+        ("targets", ["strategy"]),
+    ],
 )
 def test_each_trading_topic_has_one_writer(topic: str, writers: list[Role]) -> None:
     assert [role for role in ROLES if topic in written_by(role)] == writers
 
 
 def test_readers_write_nothing_except_an_operators_commands_and_targets() -> None:
-    assert {role: written_by(role) for role in READERS} == {"archiver": [], "operator": ["external-targets", "control"], "viewer": []}
+    assert {role: written_by(role) for role in READERS} == {
+        "archiver": [],
+        "operator": ["external-targets", "control"],
+        "viewer": [],
+    }
 
 
 @pytest.mark.parametrize("kafka", [LIVE, REHEARSAL], ids=["live", "rehearsal"])

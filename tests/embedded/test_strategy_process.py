@@ -1,0 +1,145 @@
+"""A user's strategy runs in a process of its own, and trades as in a replay whatever happens to that process."""
+
+from __future__ import annotations
+
+import csv
+from collections.abc import Callable
+from math import sin
+from pathlib import Path
+
+import pytest
+
+from quorum.connectors.files.trust import trust, trust_folder
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.operations import StrategySaved
+from quorum.schemas.events.targets import StrategyFailed
+from quorum.storage.book.files import load_book
+from quorum.streams.strategy import process, worker
+from tests.agents.builders import BTC
+from tests.cli.commands import quorum
+from tests.embedded.rig import Rig, running
+from tests.patience import wait_for
+from tests.strategies.rules import rule_book, rule_file
+
+pytestmark = pytest.mark.slow
+REFITS = """
+import os
+from typing import NamedTuple
+import numpy as np
+from quorum import rule
+
+class Fit(NamedTuple):
+    closes: np.ndarray = np.empty(0)
+    slope: float = 0.0
+
+@rule
+def refits(bar, last, fit=Fit()):
+    assert "QUORUM_VENUE_X_SECRET" not in os.environ
+    closes = np.append(fit.closes, bar.close)
+    slope = fit.slope if len(closes) % 3 else np.polyfit(range(3), closes[-3:], 1)[0]
+    return float(slope > 0 and bar.close > closes.mean() - 1), Fit(closes, slope)
+"""
+SETTINGS = f"""
+name: book
+archive: archive
+instruments: [{{id: {BTC}}}]
+analysts: {{models: []}}
+features: {{bar_s: 1}}
+strategy: {{rule: refits.py, mode: advisory}}
+venue: {{latency_ms: 5}}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _restarts_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(worker, "RETRY_S", 0.0)
+
+
+def turn_until(rig: Rig, is_done: Callable[[], object]) -> None:
+    def turn() -> bool:
+        rig.turn()
+        return bool(is_done())
+
+    wait_for(turn)
+
+
+def trade(rig: Rig, *prices: float) -> None:
+    for price in prices:
+        rig.tick(price)
+        turn_until(rig, lambda: not rig.host.trading.desk.awaits_strategy)
+        rig.settle()
+
+
+def trusted_book(code: Code) -> Book:
+    trust(code)
+    return rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})
+
+
+def test_a_stateful_numpy_strategy_trades_as_in_a_replay_across_kills(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("refits.py").write_text(REFITS)
+    Path("book.yaml").write_text(SETTINGS)
+    trust(Code.of("refits.py", REFITS))
+    prices = [round(1_000 + 2 * sin(n / 2), 1) for n in range(90)]
+    with running(load_book(Path("book.yaml")), isolates=True) as rig, monkeypatch.context() as environment:
+        environment.setenv("QUORUM_VENUE_X_SECRET", "secret")
+        trade(rig, *prices[:20])
+        rig.strategy._strategies._isolated["book"].kill()
+        trade(rig, *prices[20:40])
+        rig.strategy._strategies._isolated["book"].kill()
+        rig.restart()
+        trade(rig, *prices[40:])
+        assert rig.events(StrategySaved)
+        assert not rig.entries(StrategyFailed)
+        live = [(x.side.upper(), float(x.quantity), float(x.price)) for x in rig.entries(OrderFilled)]
+        rows = [f"{x.occurred_at},{x.price},{x.size}\n" for x in rig.entries(TradeTicked)]
+        rig.audit(tmp_path / "live")
+    Path("ticks.csv").write_text("".join(["timestamp,price,size\n", *rows]))
+    for command in ("import", "ticks.csv", "--instrument", BTC), ("replay", "book.yaml", "--out", "run"):
+        assert (result := quorum(*command)).code == 0, result
+    replayed = csv.DictReader(Path("run/trades.csv").read_text("utf-8").splitlines())
+    assert len(live) > 10
+    assert live == [(x["action"], float(x["quantity"]), float(x["price"])) for x in replayed]
+
+
+@pytest.mark.parametrize(("fault", "words"), [("os._exit(1)", "has crashed"), ("print('x' * 99)", "has not answered")])
+def test_code_that_crashes_or_hangs_leaves_commands_working_and_can_be_replaced(
+    fault: str, words: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    code = rule_file(f"while bar.close > 1000: {fault}\nreturn 1.0", "", "import os")
+    with running(trusted_book(code), isolates=True) as rig:
+        trade(rig, *[1_000.0] * 4)
+        assert rig.position
+        isolated = rig.strategy._strategies._isolated["book"]
+        monkeypatch.setattr(process, "HUNG_S", 300.0 if "exit" in fault else 3.0)
+        rig.trade(2, 1_001.0)
+        rig.command(KillSwitchPulled, reason="test")
+        rig.trade(3, 1_000.0)
+        assert not rig.position
+        turn_until(rig, lambda: rig.entries(StrategyFailed))
+        assert words in rig.entries(StrategyFailed)[0].error
+        rig.apply(trusted_book(rule_file("return 0.5")))
+        rig.command(BookResumed, reason="corrected")
+        trade(rig, *[1_000.0] * 4)
+        assert rig.position
+    assert not isolated.thread.is_alive()
+
+
+def test_a_file_that_is_trusted_late_continues_with_its_state_once_resumed() -> None:
+    code = rule_file("return 1.0", "x=sma(8)")
+    with running(trusted_book(code), isolates=True) as rig:
+        trade(rig, *[1_000.0] * 6)
+        (trust_folder() / code.sha256).unlink()
+        rig.restart()
+        trade(rig, *[1_000.0] * 6)
+        assert ("is not trusted" in rig.entries(StrategyFailed)[0].error, rig.position) == (True, 0)
+        trust(code)
+        rig.command(BookResumed, reason="trusted")
+        trade(rig, *[1_000.0] * 3)
+        assert rig.position

@@ -22,7 +22,7 @@ from quorum.agents.goals import authors, progress
 from quorum.agents.goals.adoption import adopt
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
-from quorum.agents.orders.reconciliation import missing_entries
+from quorum.agents.orders.reconciliation import missing_entries, wanted_exits
 from quorum.agents.orders.requests import cancel_entries
 from quorum.agents.risk import decisions, permits
 from quorum.agents.risk.entries import try_out
@@ -125,9 +125,7 @@ def _may_exit(desk: Desk, holding: Holding, event: TradeRequested, consent: Perm
     side = 1 if holding.reach(1) > holding.reach(-1) else -1
     quantity, must_ask = holding.reach(side), event.needs_confirmation and not consent
     if not must_ask and (quantity or is_wanted):
-        if not holding.position.quantity or any(
-            x.terms == Terms("exit", -side) for x in holding.orders.working.values()
-        ):
+        if not _needs_exit(desk, holding):
             text = f"{event.operator} keeps {holding.name} flat until the strategy's next signal; no order was needed"
             desk.alert("info", text)
         return True
@@ -141,6 +139,11 @@ def _may_exit(desk: Desk, holding: Holding, event: TradeRequested, consent: Perm
     else:
         decisions.log_rejection(desk, holding, proposal, Denial("already flat"), event.id, ZERO)
     return False
+
+
+def _needs_exit(desk: Desk, holding: Holding) -> bool:
+    """Return whether the goal calls for an exit that is not under way."""
+    return bool(wanted_exits(desk, holding).keys() - {order.terms for order in holding.orders.working.values()})
 
 
 def _may_enter(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> bool:
@@ -218,8 +221,7 @@ def withdraw(desk: Desk, event: TradeWithdrawn) -> None:
 def _reject_unsent(desk: Desk, holding: Holding, denial: Denial) -> None:
     """Log the end of a manual trade that has no order yet, so that its request does not go unanswered."""
     goal, position = holding.goal, holding.position.quantity
-    is_leaving = any(order.terms.role == "exit" for order in holding.orders.working.values())
-    if goal.request and position and not (goal.side or is_leaving or (holding.trade and holding.trade.ended_by)):
+    if goal.request and not goal.side and _needs_exit(desk, holding):
         proposal = decisions.propose_exit(desk, holding, Terms("exit", -sign(position)))
         decisions.log_rejection(desk, holding, proposal.id, denial, goal.request, ZERO)
     for entry in missing_entries(holding)[0] if goal.request else ():
@@ -239,7 +241,8 @@ def end_if_done(desk: Desk, holding: Holding) -> None:
         return
     signal, holding.goal = holding.signal, Goal()
     if desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio:
-        signal.spent_side = SIDES[signal.vote.action] if signal.vote else 0
+        voted = SIDES[signal.vote.action] if signal.vote else 0
+        signal.spent_side = voted if voted == _strategy_side(holding) or authors.overrules(desk, holding) else 0
         authors.return_to_strategy(desk, holding)
     elif side := _strategy_side(holding):
         progress.end_signal(desk, holding, side, "manual")

@@ -105,7 +105,7 @@ def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> N
     if stated.unit == "fraction" and (before is None or stated.side != (0 if before.is_spent else before.side)):
         reason = stated.target.reason
         stated.cause = desk.emit(PositionWanted, name, stated.cause, instrument=name, position=size, reason=reason).id
-    if holding.goal.author == "strategy" and not _overrules(desk, holding):
+    if holding.goal.author == "strategy" and not overrules(desk, holding):
         adopt(desk, holding, stated, equity)
     else:
         desk.touch(holding)
@@ -147,7 +147,7 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
             desk.touch(holding.trading)
 
 
-def _overrules(desk: Desk, holding: Holding) -> bool:
+def overrules(desk: Desk, holding: Holding) -> bool:
     """Return whether the vote is the goal: the book has no rule, or the vote is confident enough to differ from it."""
     vote, settings, stated = votes.vote_on(desk, holding), desk.book.strategy, holding.lead.signal.stated
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in holding.constraints:
@@ -165,7 +165,7 @@ def follow_vote(desk: Desk, holding: Holding) -> None:
     signal, vote = holding.lead.signal, votes.vote_on(desk, holding)
     if holding.goal.request or holding is not holding.trading:
         return
-    if vote and _overrules(desk, holding):
+    if vote and overrules(desk, holding):
         if not (signal.is_vote_followed and holding.goal.author == "vote"):
             size = float(max(SIDES[vote.action], -holding.is_shortable))
             stated = Statement(Target(instrument=holding.name, legs=(Leg(size=size),)), vote.id)
@@ -201,6 +201,8 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
             reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"
             target = Target(instrument=name, legs=(Leg(size=weight),), reason=reason[:MAX_NOTE_CHARS])
             state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id), equity)
+        elif weight and (leg := holding.goal.now) and leg.is_firm and not holding.goal.request:
+            leg.size = abs(weight * scale)  # in case its rest has to be sized again
 
 
 def expire_weights(desk: Desk) -> None:

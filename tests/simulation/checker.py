@@ -270,6 +270,8 @@ class Checker:
     def _on_confirmed(self, event: TradeConfirmed) -> None:
         if (asked := self._asked.pop(event.confirmation, None)) and event.observed_at < asked.expires_at:
             self._confirmed[asked.proposal] = asked
+            if request := self._requests.get(asked.request):  # the book now answers in the name of the confirmation
+                self._requests[event.id] = msgspec.structs.replace(request, needs_confirmation=False)
 
     def _on_approved(self, approval: TradeApproved) -> None:
         decision = Decision(approval, self.accounts.equity(), dict(self.accounts.price), dict(self.limits))

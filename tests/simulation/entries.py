@@ -128,6 +128,8 @@ def _ends(event: Event, first: Decision, checker: Checker) -> bool:
     entry = first.approval
     if isinstance(event, TradeApproved):
         return event.instrument == entry.instrument and event.side != entry.side
+    if isinstance(event, CancelRequested) and (canceled := checker.orders.get(event.order)):
+        return canceled.first is first and canceled.request.role == "entry"
     if isinstance(event, OrderFilled):
         order = checker.orders[event.order]
         return order.first is first and (order.request.reduce_only or not order.left)

@@ -4,8 +4,8 @@ The expected side follows from the documentation: the rule is long while the fas
 slow one (the mean of n closes, then weights of 2 / (n + 1); valid after `ema_slow` bars), a vote is valid for
 `bias_ttl_min`, and the table of modes combines the two. Averages that differ by less than rounding count as no signal.
 A call is answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new
-proposal must follow. An operator's `flat` answers it too, and so does the stop or take-profit of a position on its
-side. Only instruments whose market data are all bars are checked.
+proposal must follow. An operator's `flat` answers it too, and so does a stop or another of the exits of a
+position on its side. Only instruments whose market data are all bars are checked.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import (
     ConfirmationRequested,
     ConsensusReached,
@@ -52,6 +53,7 @@ class Call:
     side: int = 0
     answered: bool = False
     is_kept_flat: bool = False
+    """Whether an operator's `flat` is under way. It answers whatever is called for until then."""
     free_bars: int = 0
     """Number of bars since nothing prevents a proposal."""
     seen_at: int = 0
@@ -71,13 +73,13 @@ class Intents:
         """Proposals that were approved, or left to a person, whose decision is final."""
         self._shortable = {instrument.id: instrument.shortable for instrument in book.instruments}
 
-    def process(self, event: Event, checker: Checker) -> None:
+    def process(self, event: Event, checker: Checker) -> None:  # noqa: C901 # one case per event type
         """Process one event after the checker has processed it."""
         if getattr(event, "request", ""):  # a manual trade suspends the strategy, but only once it is approved
             if isinstance(event, TradeApproved):
                 self._calls[event.instrument].followed = False
         elif instrument := checker.kept_flat_by(event):
-            self._calls[instrument].answered = self._calls[instrument].is_kept_flat = True
+            self._calls[instrument].is_kept_flat = self._calls[instrument].answered = True
         elif isinstance(event, BarClosed):
             self._on_bar(event, self._calls[event.key], checker)
         elif isinstance(event, TradeTicked | QuoteTicked):
@@ -96,6 +98,8 @@ class Intents:
             self._on_rejected(event, self._calls[event.instrument], checker)
         else:
             self._follow_order(event, checker)
+        for name, call in self._calls.items() if isinstance(event, ClockTicked) else ():
+            call.is_kept_flat = call.is_kept_flat and bool(checker.accounts.quantity[name] or checker.is_busy(name))
 
     def rescale(self, instrument: str, factor: float) -> None:
         """Let the averages follow a corporate action."""
@@ -117,7 +121,7 @@ class Intents:
         if not isinstance(event, OrderFilled | OrderCanceled | OrderExpired | OrderRejected):
             return
         order = checker.orders.get(event.order)
-        if order and order.request.protects and isinstance(event, OrderFilled):
+        if order and (order.request.protects or order.request.exit_kind) and isinstance(event, OrderFilled):
             call = self._calls[order.request.instrument]
             call.answered |= call.side == -order.sign  # the position may be older than the call
         if order is None or order.request.role != "entry" or (order.decision and order.decision.approval.adds_to):
@@ -152,7 +156,7 @@ class Intents:
         """Start a new call if the side has changed; a side that returns after a pause is the same call."""
         side = self._side(now, call)
         if side and side != call.side:
-            call.side, call.answered, call.is_kept_flat, call.free_bars = side, False, False, 0
+            call.side, call.answered, call.free_bars = side, call.is_kept_flat, 0
         return side
 
     def _average(self, close: float, call: Call) -> None:

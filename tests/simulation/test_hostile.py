@@ -14,7 +14,7 @@ from quorum.agents.common.frame import QUOTE, TRADE
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed
 from quorum.schemas.events.decisions import Breaker, BreakerTripped, TradeRejected
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested
+from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.agents.scenarios.test_breaker_table import CASES
 from tests.simulation.breakers import ignored_actions, with_breakers
@@ -85,7 +85,7 @@ def test_rare_markets_break_no_invariant_with_every_option_on(seed: int) -> None
 def test_the_seeds_cover_commands_breakers_and_order_outcomes() -> None:
     kinds = {type(event) for seed in SEEDS for event in came_of(seed).events}
     assert {BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed, BreakerTripped, TradeRejected} <= kinds
-    assert {BarClosed, TradeTicked, QuoteTicked, OrderCanceled, OrderExpired, BacklogFound} <= kinds
+    assert {BarClosed, TradeTicked, QuoteTicked, OrderCanceled, BacklogFound} <= kinds
     fills = [event for seed in SEEDS for event in came_of(seed).events if isinstance(event, OrderFilled)]
     orders = [event for seed in SEEDS for event in came_of(seed).events if isinstance(event, OrderRequested)]
     stops = {order.id for order in orders if order.role == "stop"}

@@ -35,7 +35,9 @@ def with_only(**exits: Any) -> list[Run]:
 
 
 def orders_of(runs: list[Run]) -> list[list[OrderRequested]]:
-    return [all_of(OrderRequested, each.events) for each in runs]
+    """Return the orders without their ids, which depend on the number of clock ticks."""
+    ids = dict.fromkeys(("id", "cause", "approval", "protects", "replaces"), "")
+    return [[replace(order, seq=0, **ids) for order in all_of(OrderRequested, each.events)] for each in runs]
 
 
 @pytest.mark.parametrize("seed", SEEDS)

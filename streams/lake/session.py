@@ -5,13 +5,14 @@ the book asks the same. Anything new is answered as in any replay, after the lat
 book repeats its live decisions, and a changed one differs only by its own decisions.
 
 Targets depend on fills. So the journal's targets count only if a whole paper session is repeated unchanged, or if they
-are another program's. Otherwise the book's code runs again, and its answers are journaled before the next clock tick.
+are another program's. Otherwise the book's code runs again, and answers as late as it did live.
 """
 
 from __future__ import annotations
 
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from heapq import heappop, heappush
 from pathlib import Path
@@ -22,6 +23,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.settings import strategy_of
 from quorum.archive.reader.archive import Archive
 from quorum.archive.reader.files import WRITTEN_MS, SourceFile, extent, tables
 from quorum.archive.reader.listing import ALWAYS
@@ -96,6 +98,11 @@ class Session:
         self._host = BookHost(book.name, external_settings)
         is_repeated = self._uses_live_settings and next(self._entries()).seq == 1 and not book.accounts
         self._follower = None if is_repeated else Follower(book.name, external_settings, runtime.live(book.code))
+        self._unseen = deque[tuple[int, Event]]()
+        """The entries that the follower has yet to see, each after its number in the live journal, if it has one."""
+        is_same_strategy = bool(changes) and all(strategy_of(book_of(x)) == strategy_of(book) for x in changes)
+        self._answers_at_ticks = bool(book.risk.code) or not (is_same_strategy and book.strategy.is_hosted)
+        """Whether the code may have to answer where the live code did not."""
         self._paper = PaperBook(book.name, external_settings)
         self._awaited: dict[str, Event] = {}
         """Answers that are delivered at their place in the journal."""
@@ -182,8 +189,8 @@ class Session:
         elif TOPIC_OF[type(entry)] == TARGETS:
             yield from self._in_place_of_answer(entry)
         elif entry.id not in self._live_answers:
-            if self._follower and type(entry) is ClockTicked:
-                yield from self._follower.answers(entry.observed_at)
+            if self._follower and self._answers_at_ticks and type(entry) is ClockTicked:
+                yield from self._new_answers(self._follower, entry)
             yield entry
         elif entry.id in self._awaited:
             yield replace(self._awaited.pop(entry.id), observed_at=entry.observed_at)
@@ -193,10 +200,17 @@ class Session:
         desk = self._host.running.desk
         is_external = isinstance(entry, TargetsStated) and desk and desk.book.strategy.rule == "external"
         if self._follower and not is_external:
-            return self._follower.answers(entry.observed_at)
+            return self._new_answers(self._follower, entry)
         if isinstance(entry, TargetsStated) and entry.saw:  # the entries may have other numbers now
             return [replace(entry, saw=max(entry.saw + self._host.seq + 1 - entry.seq, 1))]
         return [entry]
+
+    def _new_answers(self, follower: Follower, entry: Event) -> list[Event]:
+        """Let the book's code see as much as the live code had when it wrote `entry`, and return its answers."""
+        unseen, saw = self._unseen, entry.saw if isinstance(entry, TargetsStated) else entry.seq
+        while unseen and (unseen[0][0] <= saw or follower.due <= unseen[0][1].observed_at):
+            follower.feed([unseen.popleft()[1]])
+        return follower.answers(entry.observed_at)
 
     def _due(self, now: int, run: list[Event]) -> Iterator[list[Event]]:
         """Yield the due answers that are not in the journal, preceded by the market events before them."""
@@ -248,7 +262,7 @@ class Session:
             self._prices.process(Frame.of_events(entries, self._instruments), self._rows)
         emitted = self._host.feed(entries)
         if self._follower:
-            self._follower.feed(entries)
+            self._unseen += zip([each.seq for each in run], entries, strict=True)
         for entry in entries:
             self._log.journal(entry)
             self._paper.add_entry(entry.seq, entry)

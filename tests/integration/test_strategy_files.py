@@ -88,7 +88,7 @@ def test_a_restart_with_a_changed_file_needs_no_trust_in_the_old_one_and_loses_n
         new = write_book(tmp_path, "FLAT")
         session.start("live", "--worker", "a")
         session.wait_for("the new rule sells", lambda: not holds_after_a_bar())
-        fetched = Path(quorum("books", "show", "alpha", "--code", tmp_path).out.strip())
+        fetched = Path(quorum("books", "show", "alpha", "--code", tmp_path).out.split()[0])
         assert not is_trusted(old.code[0])
         seq = present_state(KafkaLog(kafka), "alpha").seq
         session.wait_for("the desk reports its progress", lambda: session.processed_seq(new) >= seq)

@@ -366,7 +366,9 @@ def test_an_audit_names_the_losses_if_topics_were_restored_to_different_times(jo
         stage.cut(ORDERS, ends[0][ORDERS] - 1)
         stage.cut("portfolio", ends[12]["portfolio"])
         with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
-            stage.trade(30)
+            stage.trade(4)
+            stage.command(BookResumed, operator="test")  # the fill of a lost order halts the book
+            stage.trade(26)
         export(KafkaLog(KAFKA), BOOK.name, tmp_path)
 
     Stage().play(scene)

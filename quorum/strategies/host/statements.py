@@ -43,7 +43,7 @@ class Statements(Struct):
         if len(self.unconfirmed) > MAX_UNCONFIRMED:
             del self.unconfirmed[next(iter(self.unconfirmed))]
         return TargetsStated(
-            id=f"{book}/targets/{desk.seq}",
+            id=f"{book}/targets/{desk.seq}/{desk.now}",  # a restored journal uses its numbers again
             key=book,
             book=book,
             occurred_at=desk.now,

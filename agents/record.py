@@ -214,8 +214,11 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
 
 def record_corporate_action(desk: Desk, holding: Holding, event: ActionTaken) -> None:
     """Change the price, the position, the goal and the orders together, so that no breaker sees a jump."""
-    is_late = holding.market.priced_at > event.occurred_at
-    if (action := record_action(desk, holding, event)) is None:
+    market, last_split = holding.market, holding.market.actions.get("split")
+    action = record_action(desk, holding, event)
+    if market.actions.get("split") != last_split and market.priced_at > event.occurred_at:
+        board.halt(desk, holding.name, "its split was reported after its first new price; compare the position")
+    if action is None:
         return
     if (pnl := accounts.book_corporate_action(desk, holding, action)) is not None:
         trades.close(desk, holding, sign(action.held), pnl)
@@ -227,8 +230,6 @@ def record_corporate_action(desk: Desk, holding: Holding, event: ActionTaken) ->
     if action.action == "split":
         restating.split_goal(holding, action)
         answers.split_orders(holding, action)
-        if is_late:
-            board.halt(desk, holding.name, "its split was reported after its first new price")
     elif action.action == "delisting":
         timetable.keep_flat(holding, DELISTED)
     answers.empty_lots(holding)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event, market_id
-from quorum.schemas.events.control import BacklogFound, BookChangeRequested, BookMoved, ClockTicked, clock_id
+from quorum.schemas.events.control import BacklogFound, BookChangeRequested, BookMoved, ClockTicked, Command, clock_id
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import JOURNAL, TOPIC_OF
 from quorum.streams.journal.intake import identity_of
@@ -34,6 +34,8 @@ class Entries:
         """Time of each book's last entry, in ns."""
         self._backlog_until: dict[str, int] = {}
         """The field `until` of each book's last `BacklogFound`."""
+        self._commanded: dict[str, int] = {}
+        """Position of each book's last command."""
 
     def recall(self, head: EntryHead) -> str:
         """Return a written entry's identity and remember its time, because a journal's time never goes back."""
@@ -61,13 +63,20 @@ class Entries:
         entries.append(self.entry(msgspec.structs.replace(tick, id=f"{tick.id}/{self.seqs[book] + 1}"), book))
 
     def append(self, event: Event, book: str, now: int, entries: list[Event]) -> None:
-        """Append an event's entry. Precede it with a `BacklogFound` if the book is behind, or if it is an old price."""
+        """Append an event's entry. Precede it with a `BacklogFound` if the book is behind, or if it is an old price.
+
+        A command takes effect before the next input, even if both have waited through an outage.
+        """
+        if self._commanded.pop(book, -1) == self.seqs.get(book) and type(event) is not ClockTicked:
+            self.end_moment(book, entries)
         if type(event) is BookMoved:
             self.seqs[book], self.last[book] = event.entries, event.last_at
         is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
         if is_old_price or now - self.last.get(book, 0) > BEHIND_NS:
             self._append_backlog(event, book, now, entries, is_old_price=is_old_price)
         entries.append(self.entry(event, book))
+        if isinstance(event, Command) and type(event) is not BookMoved and self.seqs[book] > 1:
+            self._commanded[book] = self.seqs[book]
 
     def _append_backlog(self, event: Event, book: str, now: int, entries: list[Event], *, is_old_price: bool) -> None:
         """Append a `BacklogFound`, unless the last one covers the event or the event changes settings."""

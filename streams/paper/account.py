@@ -89,6 +89,7 @@ class PaperState(msgspec.Struct, frozen=True):
     is_moving: bool = False
     unbooked: dict[str, int] = {}
     knows_unbooked: bool = False
+    commanded_at: int = 0
 
 
 class PaperBook:
@@ -118,6 +119,8 @@ class PaperBook:
         """Latest journal time seen, in ns."""
         self.is_moving = False
         """Whether the sequencer may not know the book yet, and would refuse its answers. A clock entry ends that."""
+        self._commanded_at = 0
+        """Time of an operator's command on which the desk has yet to decide; 0 if there is none."""
         self._desk_seq = self._desk_orders = 0
         self._entries = deque[tuple[int, Event]]()
         self._orders: dict[str, tuple[int, Order]] = {}
@@ -273,8 +276,16 @@ class PaperBook:
             if entry.seq in orders:
                 self._process_rows()
                 self._execute(orders.pop(entry.seq))
-            if isinstance(entry, Command) and self._exchange:
-                self._exchange.hasten_cancels(entry.observed_at)  # also those that the backlog before it has caused
+            self._follow_commands(entry)
+
+    def _follow_commands(self, entry: Event) -> None:
+        """Let the cancels of entries count from a command, up to the clock entry at which the desk acts on it."""
+        if isinstance(entry, Command):
+            self._commanded_at = entry.observed_at
+        if self._commanded_at and self._exchange:
+            self._exchange.hasten_cancels(self._commanded_at)
+        if type(entry) is ClockTicked:
+            self._commanded_at = 0
 
     def _follow_entry(self, entry: Event) -> None:
         self._process_rows()
@@ -446,6 +457,7 @@ class PaperBook:
             produced=sorted(self._produced),
             ended=sorted(self._ended),
             is_moving=self.is_moving,
+            commanded_at=self._commanded_at,
             unbooked=dict(sorted(self.unbooked.items())),
             knows_unbooked=self._knows_unbooked,
             offsets=self.resume_offsets(next_offsets),
@@ -477,7 +489,7 @@ class PaperBook:
         self.unbooked = state.unbooked or {each.id: _checksum(each) for _, _, each in self._pending_answers}
         self._knows_unbooked = state.knows_unbooked
         self._produced, self._ended = set(state.produced), set(state.ended)
-        self.offsets, self.is_moving = state.offsets, state.is_moving
+        self.offsets, self.is_moving, self._commanded_at = state.offsets, state.is_moving, state.commanded_at
         return True
 
     def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:

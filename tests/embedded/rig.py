@@ -53,12 +53,12 @@ class Rig:
         if not self._isolates:
             vars(self.strategy._strategies)["_isolate"] = lambda _: ""
 
-    def turn(self) -> None:
+    def turn(self, **options: bool) -> None:
         """Journal what waits, and then the strategy's answer. A process answers in its own time."""
-        self.host.turn()
+        self.host.turn(**options)
         self.strategy.turn()
         if self.host.inbox.oldest(1):
-            self.host.turn()
+            self.host.turn(**options)
 
     def stamp(self) -> dict[str, Any]:
         return {"id": f"input-{next(self._numbers)}", "occurred_at": self.now, "observed_at": self.now}

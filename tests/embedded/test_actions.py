@@ -52,7 +52,7 @@ def test_a_listed_split_and_dividend_count_once_and_the_stop_follows(tmp_path: P
         assert changes == [(2, 0), (8, 0), (8, 4)]
         rig.trade(1, 248.9)
         assert rig.events(PositionChanged)[3].quantity == 0
-        assert {each.rule for each in rig.events(BreakerTripped)} <= {"backlog"}
+        assert not rig.events(BreakerTripped)
         rig.audit(tmp_path / "run")
 
 

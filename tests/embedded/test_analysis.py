@@ -37,7 +37,9 @@ def test_its_answers_change_nothing_that_the_book_does() -> None:
     command = make_input(AnalysisRequested, 1, book.name, operator="ann", instrument=BTC)
     first, second, third = all_of(VerdictRequested, asked.send(command))
     assert asked.send(verdict(first), verdict(second), no_verdict(third)) == []
-    one, other = ([replace(x, seq=0) for x in s.send(bar(90, 101.0), clock(90))] for s in (asked, untouched))
+    one, other = (
+        [replace(x, seq=0, id="-", cause="") for x in s.send(bar(90, 101.0), clock(90))] for s in (asked, untouched)
+    )
     assert one == other != []
 
 

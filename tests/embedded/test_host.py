@@ -72,7 +72,11 @@ def test_a_crash_after_every_turn_changes_no_trade(
         for second in range(30):
             rig.tick()
             for turn in range(3):
-                rig.host.turn(is_last=turn == 0 and second % snapshot_every_s == 3)
+                if turn == 0 and second % 2:  # also between a bar and its answer
+                    rig.host.turn()
+                    rig.strategy.turn()
+                    rig.restart()
+                rig.turn(is_last=turn == 0 and second % snapshot_every_s == 3)
                 rig.now += NS_PER_S // 100
                 rig.restart()
             rig.now -= rig.now % NS_PER_S - NS_PER_S // 20
@@ -131,7 +135,7 @@ def test_no_order_waits_for_a_commit_and_a_crash_loses_no_answer_that_does(rig: 
     for _ in range(30):
         rig.tick()
         for _ in range(3):
-            rig.host.turn(may_hold=True)
+            rig.turn(may_hold=True)
             rig.now += NS_PER_S // 100
             assert len(rig.events(Event, ORDERS)) == rig.host.trading.desk.orders
         rig.now -= rig.now % NS_PER_S - NS_PER_S // 20
@@ -144,15 +148,16 @@ def test_no_order_waits_for_a_commit_and_a_crash_loses_no_answer_that_does(rig: 
     rig.audit(tmp_path / "run")
 
 
-def test_prices_that_waited_through_an_outage_open_no_position(rig: Rig) -> None:
+@pytest.mark.parametrize(("age_s", "entries"), [(10, 1), (3_600, 0)])
+def test_after_an_outage_the_book_trades_once_and_only_on_a_fresh_price(rig: Rig, age_s: int, entries: int) -> None:
     for _ in range(40):
         rig.tick()
-    rig.now += 10 * NS_PER_S
+    rig.now += age_s * NS_PER_S
     rig.host.recover()
     rig.settle()
     assert len(rig.entries(TradeTicked)) == 40
-    assert rig.entries(BacklogFound)
-    assert not rig.events(OrderRequested)
+    (backlog,) = rig.entries(BacklogFound)
+    assert [each.observed_at for each in rig.events(OrderRequested) if not each.protects] == [backlog.until] * entries
     rig.trade(15)
     assert rig.position
 
@@ -236,7 +241,7 @@ def test_a_book_continues_from_the_failed_entry_once_the_fault_is_gone(
 ) -> None:
     rig.open_position()
     with monkeypatch.context() as patch:
-        patch.setattr(rig.host.trading.desk.running.desk, "apply", lambda _: 1 / 0, raising=False)
+        patch.setattr(rig.host.trading.desk.running, "process", lambda _: 1 / 0)
         rig.command(KillSwitchPulled)
         rig.trade(3)
     assert len(rig.events(ProcessingFailed)) == 1

@@ -76,8 +76,8 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
         before: list[list[Row]] = [[], rows_of(rig.log)[:1], rows_of(rig.log)]
         while not rig.position:
             rig.tick()
-            for _ in range(3):
-                rig.host.turn()
+            for turn in (rig.host.turn, rig.strategy.turn, rig.host.turn, rig.host.turn):
+                turn()
                 rig.now += NS_PER_S // 100
                 left, seen = [after_power_cut(each, folder, rig.now) for each in disk.images], rows_of(rig.log)
                 assert left[-1] == seen, LOST

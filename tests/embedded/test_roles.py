@@ -49,6 +49,7 @@ from quorum.streams.embedded import log as embedded_log
 from quorum.streams.embedded.alerter import Alerter
 from quorum.streams.embedded.executor import Halts
 from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.embedded.strategy import Strategy
 from quorum.streams.ops.change_preview import effects
 from quorum.streams.ops.live_timelines import READ
 from quorum.streams.supervision import Threads
@@ -79,6 +80,7 @@ def turning(rig: Rig) -> Iterator[None]:
     rig.host._steady = rig.host._latest = time.time_ns
     with Threads() as threads:
         threads.run_once("host", rig.host)
+        threads.run_once("strategy", Strategy(rig.log, time.time_ns))
         yield
     assert not threads.failures
 

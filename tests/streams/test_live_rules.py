@@ -127,6 +127,7 @@ def test_a_changed_file_does_what_was_announced(
     change: dict[str, str], announced: list[str], positions: list[float]
 ) -> None:
     before, after = book_with(), book_with(answer="last", **change)
+    trust(*before.code)
     assert list(differences(before, after)) == [("strategy.rule", *before.code, *after.code)]
     host = LiveBook(before, after.code)
     host.send(*(bar(n, 100.0) for n in (1, 2, 3)))

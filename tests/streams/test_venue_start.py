@@ -191,6 +191,7 @@ def test_missed_bars_fill_the_indicators_but_open_no_position(
     venue = start("binance")
     book = book_with("sma(3)", instruments=[venue.key], features={"bar_s": bar_s}, defaults="recommended", breakers={})
     feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book)
+    trust(*book.code)
     given = venue_histories(book, feeds, venue.clock(), "ann")
     host.send(*given)
     before = market_of(host).bars

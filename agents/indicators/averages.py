@@ -31,7 +31,7 @@ def _mean(bar: Bar, last: float, values: Sequence[float]) -> float:
 @formula
 def ema(period: int = 20, of: Any = close) -> Any:
     """Exponential moving average, seeded with the mean of its first `period` values."""
-    return Series("average", (of, checked_period(period), 2.0 / (period + 1.0)))
+    return Series("average", (of, checked_period(period, most=10**9), 2.0 / (period + 1.0)))  # it keeps no window
 
 
 @formula

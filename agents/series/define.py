@@ -273,11 +273,11 @@ def single(of: object) -> Series:
     return Series("single", (of,))
 
 
-def checked_period(period: object, least: int = 1) -> int:
+def checked_period(period: object, least: int = 1, most: int = MAX_WINDOW) -> int:
     """Return a number of bars. Raises ValueError if it is not a valid period."""
-    if type(period) is not int or not least <= period <= MAX_WINDOW:
+    if type(period) is not int or not least <= period <= most:
         hint = f", not {period!r}" if isinstance(period, int | float | str) else "; pass a series as `of=`"
-        raise ValueError(f"a period must be a whole number from {least} to {MAX_WINDOW:,}{hint}")
+        raise ValueError(f"a period must be a whole number from {least} to {most:,}{hint}")
     return period
 
 

@@ -18,7 +18,7 @@ from tests.agents.indicators.charts import chart, values
     ("series", "words"),
     [
         (ta.rsi(1), "from 2 to 5,000, not 1"),
-        (ta.ema(2.5), "whole number from 1 to 5,000, not 2.5"),
+        (ta.sma(2.5), "whole number from 1 to 5,000, not 2.5"),
         (ta.previous(-1), "not -1"),
         (ta.ema(ta.close), "pass a series as `of=`"),
         (ta.ema(9, 21), "`of` must be a series of single numbers"),

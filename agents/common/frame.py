@@ -61,7 +61,7 @@ def joined_depth(parts: Sequence[tuple[Depths | None, int]]) -> Depths | None:
 
 
 class Columns(NamedTuple):
-    """The columns of a frame, as kernels take them."""
+    """The numeric columns of a frame."""
 
     kind: Ints
     instrument: Ints
@@ -91,7 +91,7 @@ class Frame:
     ids: for each row, the id if its producer assigned one, else empty; `()` if all ids are derived.
     series: an archive's series by name, shared by its frames. They are read only up to each bar.
     depth: see `Depths`; None stands for no depth in any row.
-    columns: the numeric arrays above, in the order that the kernels expect. The scan relies on all being C-contiguous.
+    columns: the numeric arrays above, in that order.
     """
 
     __slots__ = (

@@ -36,7 +36,7 @@ GRACE_CPU_S = 3.0
 TOO_SLOW = "it takes too long, and would stall a live book; shorten its loops"
 _INHERITED = """
     HOME LANG LC_ALL LC_CTYPE LD_LIBRARY_PATH NUMBA_CACHE_DIR NUMBA_DISABLE_JIT OMP_NUM_THREADS PATH PYTHONHOME
-    PYTHONUSERBASE QUORUM_KERNELS TZ XDG_CACHE_HOME
+    PYTHONUSERBASE TZ XDG_CACHE_HOME
     """.split()
 """Variables that say where programs and caches are."""
 _Message = tuple[Literal["line", "end", "diverged", "refused"], str]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -41,8 +40,7 @@ finally:
 def loaded(*args: str, prints: str = "Usage: quorum") -> frozenset[str]:
     """Run a command; return the modules that it has loaded by its end, ours without `quorum.`."""
     command = [sys.executable, "-c", PROBE, *args]
-    environment = os.environ | {"QUORUM_KERNELS": "auto"}
-    ended = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=True)
+    ended = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
     assert prints in ended.stdout
     return frozenset(ended.stderr.split())
 

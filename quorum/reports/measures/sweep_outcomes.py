@@ -14,7 +14,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.parse import Scalar
-from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.trial_log import Trial
 
@@ -153,7 +153,7 @@ class SettingsWatch:
         """Start with no setting used."""
         self._maker_fills = self._entries = 0
         self._set_otherwise = dict.fromkeys(LEVELS, 0)
-        """Number of proposed entries whose level was set by the vote or the rule, by setting."""
+        """Number of approved entries whose level was set by the vote or the rule, by setting."""
         self._met: set[str] = set()
         """Limits that cut or refused an order, and breakers that tripped."""
 
@@ -167,15 +167,13 @@ class SettingsWatch:
 
     def on_trade_approved(self, event: TradeApproved) -> None:
         self._met.update(clamp.limit for clamp in event.clamps)
+        if not event.reduce_only:
+            self._entries += 1
+            for place, level in LEVELS.items():
+                self._set_otherwise[place] += bool(getattr(event, f"{level}_price") or getattr(event, f"{level}_pct"))
 
     def on_order_filled(self, event: OrderFilled) -> None:
         self._maker_fills += event.liquidity == "maker"
-
-    def on_trade_proposed(self, event: TradeProposed) -> None:
-        if event.target != "flat":
-            self._entries += 1
-            for place, level in LEVELS.items():
-                self._set_otherwise[place] += getattr(event, f"{level}_price") is not None
 
     def unused(self, book: Book) -> dict[str, str]:
         """Return the settings that this run of the book did not use, each with the reason."""

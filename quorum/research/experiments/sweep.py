@@ -55,6 +55,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.rundir import Prices
 from quorum.storage.trial_log import trial_of
+from quorum.strategies.host.errors import described, own_traceback
 
 if TYPE_CHECKING:
     from quorum.research.experiments.sweep_shortcut import Shortcut
@@ -223,6 +224,10 @@ class SharedData:
             run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
+        except Exception as error:
+            if not own_traceback(error):
+                raise
+            return Outcome(setting=setting, failure=" ".join([*getattr(error, "__notes__", ()), described(error)]))
         closes = {each.name: each.market.price for each in run.desk.listed}
         times, equity = marked_equity(log.accounts, book, log.first_clock, self._priced, closes)
         changes = [event for event in log.accounts if type(event) is PositionChanged]

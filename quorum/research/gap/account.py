@@ -11,16 +11,16 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, plain
+from quorum.agents.common.money import ZERO, exact, plain
 from quorum.agents.desk import Desk
 from quorum.research.gap.session import ORDER_KIND, Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.decisions import RuleFailed
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import StrategyFailed
 
 
 class Traded(msgspec.Struct):
@@ -68,14 +68,14 @@ class Account:
         self.profit = ZERO
         """Equity less the money paid in."""
 
-    def note(self, emitted: Iterable[Event]) -> None:
+    def note(self, events: Iterable[Event]) -> None:
         """Record orders, positions, failures and refusals."""
-        for event in emitted:
+        for event in events:
             if isinstance(event, OrderRequested):
                 self.orders[event.id] = event
             elif isinstance(event, PositionChanged):
                 self.positions[event.instrument] = event
-            elif isinstance(event, RuleFailed):
+            elif isinstance(event, StrategyFailed):
                 self.has_rule_failed = True
             elif isinstance(event, BookChangeRefused):
                 self.refused.add(event.cause)
@@ -95,7 +95,7 @@ class Account:
         if isinstance(entry, FundingPaid):
             traded.cost += entry.amount
             return
-        quantity, multiplier = entry.quantity, desk.book.instruments[desk.view.index_of[entry.key]].multiplier
+        quantity, multiplier = entry.quantity, desk.holdings[entry.key].instrument.multiplier
         if isinstance(entry, OrderFilled):
             quantity = quantity if entry.side == "buy" else -quantity
             traded.cost += entry.fee
@@ -115,8 +115,8 @@ class Account:
 
     def mark(self, desk: Desk) -> None:
         """Record a desk's last prices and its profit."""
-        self.units |= {name: desk.view.unit(k) for name, k in desk.view.index_of.items()}
-        self.profit = plain(desk.view.equity() - desk.book.cash)
+        self.units |= {each.name: desk.unit(each, exact(each.market.price)) for each in desk.listed}
+        self.profit = plain(desk.equity() - desk.book.cash)
 
     def filled(self) -> int:
         """Return the number of orders with a fill."""

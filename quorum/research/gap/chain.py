@@ -21,7 +21,6 @@ from quorum.research.gap.inputs import Inputs, Voters
 from quorum.research.gap.session import PARTS, Compared, Session, Step
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import OrderRejected
@@ -77,11 +76,11 @@ def split_gap(
     The book's files run only if they are trusted or among `code`. Raises QuorumError.
     """
     session = Session(run)
-    inputs, voters, runtime = Inputs(session, archive), Voters(session), live(code)
+    inputs, voters, load = Inputs(session, archive), Voters(session), live(code)
     idle, accounts = _idle_steps(session, inputs), dict[Step, Account]()
     with localcontext(CONTEXT):
-        for step in (Step.REPORTS, *list(Step)[:-1]):  # first the one that can fail
-            host = None if step in idle else Host(session, inputs, voters, runtime, step)
+        for step in (Step.REPORTS, *list(Step)[:-1]):  # first the one that can fail, and that finds the clock's delays
+            host = None if step in idle else Host(session, inputs, voters, load, step)
             accounts[step] = host.account() if host else accounts[Step(step - 1)]
             if step is Step.REPORTS and not _repeats(session, accounts[step]):
                 raise DivergedError(
@@ -112,7 +111,7 @@ def _idle_steps(session: Session, inputs: Inputs) -> set[Step]:
         Step.DATA: inputs.compared is not None,
         Step.COMMANDS: Step.COMMANDS in map(inputs.first_step, session.entries),
         Step.VERDICTS: asks,
-        Step.VERDICT_DELAYS: asks or any(map(model_of, session.books.values())),
+        Step.VERDICT_DELAYS: asks or any(book.strategy.is_hosted for book in session.books.values()),
         Step.FUNDING: session.has_real_funding,
         Step.REJECTIONS: bool(session.journaled(OrderRejected)),
     }
@@ -155,8 +154,8 @@ def _of_inputs(session: Session, compared: Compared | None, voters: Voters) -> I
             f"Up to {unanswered:,} questions per replay have no answer, because the outside model failed or was not"
             " asked live. They count as HOLD in the backtest too, so their cost is not measured."
         )
-    if any(map(model_of, session.books.values())):
-        yield "Every replay uses the live predictions of the book's @model, so other data does not change them."
+    if any(book.strategy.rule == "external" for book in session.books.values()):
+        yield "Every replay uses the targets that another program sent live. They cannot react to other data or fills."
 
 
 def _of_accounts(accounts: Mapping[Step, Account]) -> Iterator[str]:

@@ -5,8 +5,10 @@ Questions are answered by built-in voters and from the session's verdicts. No mo
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Iterator
+from operator import attrgetter
 
 from msgspec.structs import replace
 
@@ -37,7 +39,7 @@ from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, Hi
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
-from quorum.schemas.events.predictions import LATENCY_NS, PositionPredicted, Prediction
+from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import (
     InstructionPart,
@@ -56,7 +58,7 @@ class Inputs:
 
     def __init__(self, session: Session, archive: Place | None) -> None:
         """Read the session's period from the archive. Raises ArchiveError if it has no market data for it."""
-        self._session = session
+        self._session, self.delays = session, Delays(session)
         self._reference = self._on_time = ranked(session.market.frame)
         self._published: list[Event] = [each for each in session.entries if isinstance(each, Published)]
         self.compared: Compared | None = None
@@ -86,10 +88,7 @@ class Inputs:
         for entry in self._session.entries:
             if step < self.first_step(entry):
                 continue
-            if isinstance(entry, Prediction) and step < Step.VERDICT_DELAYS:
-                lasting = replace(entry, expires_at=0) if isinstance(entry, PositionPredicted) else entry
-                yield entry.occurred_at + LATENCY_NS, RANK_OF[type(entry)], lasting
-            elif step < Step.INPUT_DELAYS:
+            if step < Step.INPUT_DELAYS:
                 yield self._times.get((type(entry), entry.id), entry.observed_at), RANK_OF[type(entry)], entry
             else:
                 yield entry.observed_at, live_rank(entry), entry
@@ -99,7 +98,7 @@ class Inputs:
         if isinstance(entry, ClockTicked | BacklogFound):
             return Step.INPUT_DELAYS
         is_warm_up = isinstance(entry, HistoryGiven) and entry.seq < self._changed_at_seq
-        if is_warm_up or entry.seq == self._session.first_seq or isinstance(entry, Prediction):
+        if is_warm_up or entry.seq == self._session.first_seq or self._is_outsiders_target(entry):
             return Step.BACKTEST
         if isinstance(entry, Published):
             return Step.DATA
@@ -107,6 +106,42 @@ class Inputs:
             return Step.COMMANDS
         is_real_funding = isinstance(entry, FundingPaid) and self._session.has_real_funding
         return Step.FUNDING if is_real_funding else Step.REPORTS
+
+    def _is_outsiders_target(self, entry: Event) -> bool:
+        books = self._session.books
+        return isinstance(entry, TargetsStated) and not books[max(n for n in books if n < entry.seq)].strategy.is_hosted
+
+
+class Delays:
+    """How long the session's desk waited for its clock and for its strategy."""
+
+    def __init__(self, session: Session) -> None:
+        """Index the clock ticks and the strategy's answers."""
+        ticks = session.journaled(ClockTicked)
+        self._answers = [each for each in session.entries if isinstance(each, TargetsStated | StrategyFailed)]
+        self._tick_seqs, self._tick_times = [x.seq for x in ticks], [*(x.observed_at for x in ticks), NEVER]
+        self._needed_from = self._tick_times.copy()
+        self.bars: list[tuple[int, int]] = []
+        """When bars closed in the session, and with which entry. The replay of its journal notes them."""
+
+    def note_due(self, due: int, seq: int) -> None:
+        """Note when the session's desk needed a clock tick after an entry. Only a replay of the journal knows that."""
+        n = bisect_right(self._tick_seqs, seq)
+        self._needed_from[n] = min(self._needed_from[n], due)
+
+    def tick_at(self, due: int) -> int:
+        """Return when a clock tick comes: with the session's next one if that was overdue too, or else on time."""
+        n = bisect_right(self._tick_times, due, hi=len(self._tick_seqs))
+        return self._tick_times[n] if self._needed_from[n] <= due else due
+
+    def answered(self, answer: Event) -> list[Timed]:
+        """Return an answer in the place of the session's first one that knew as much; nothing if there was none."""
+        count = bisect_right(self.bars, (answer.observed_at, NEVER))
+        seq = self.bars[count - 1][1] if count else 0
+        for n in range(bisect_left(self._answers, seq, key=attrgetter("seq")), len(self._answers)):
+            if isinstance(live := self._answers[n], StrategyFailed) or live.saw >= seq:
+                return [(live.observed_at, live_rank(live), answer)]
+        return []
 
 
 class Voters:

@@ -56,7 +56,7 @@ PARTS: dict[str, dict[Step, str]] = {
     },
     "latency": {
         Step.INPUT_DELAYS: "late data, clock and backlogs",
-        Step.VERDICT_DELAYS: "late verdicts and predictions",
+        Step.VERDICT_DELAYS: "late verdicts and targets",
         Step.ORDER_DELAYS: "late orders, cancels and reports",
     },
     "fees": {Step.FEE_RATES: "fee rates", Step.FUNDING: "funding"},

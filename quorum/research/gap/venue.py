@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.money import ZERO, plain, price_step, quantize
 from quorum.agents.common.order import PROTECTIVE
 from quorum.replay.engine import FILLS_RANK
@@ -133,6 +134,13 @@ class Venue(SimulatedExchange):
         """Start without positions."""
         super().__init__(book, partial(_SessionCosts, reports, step))
         self._reports, self._step = reports, step
+        self.matched_at = 0
+        """When the last row that could affect an order was observed."""
+
+    def on_row(self, frame: Frame, row: int) -> list[Event]:
+        """Process one row and return the resulting order events."""
+        self.matched_at = frame.observed_at.item(row)
+        return super().on_row(frame, row)
 
     def submit(self, order: OrderRequested) -> list[Event]:
         """Submit an order so that it takes as long as in the session."""

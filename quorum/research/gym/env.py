@@ -13,11 +13,10 @@ from gymnasium.vector import SyncVectorEnv
 
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings, without_votes
-from quorum.research.gym.episode import POLICY, Episode, Info, Market, Observation, Step, observation_space
+from quorum.research.gym.episode import Episode, Info, Market, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.predictions import LATENCY_NS
 from quorum.storage.book.files import build_book
 
 POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
@@ -88,7 +87,7 @@ def task_of(
     *,
     continuous: bool = False,
     episode_steps: int | None = None,
-    decision_ms: int = LATENCY_NS // NS_PER_MS,
+    decision_ms: int = 0,
     archive: Location | None = None,
     start: str | date | None = None,
     end: str | date | None = None,
@@ -107,7 +106,7 @@ def task_of(
     if decision_ms < 0:
         raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
     data, path = changed_settings(book, None, None, changes, archive)
-    built = build_book(without_votes(data, POLICY), path)
+    built = build_book(without_votes(data, "external"), path)
     market = Market(built, sources_of(built, path, archive, start, end, None, None))
     if episode_steps is not None and not 1 <= episode_steps <= market.steps:
         raise BookError(f"episode_steps cannot be {episode_steps}; this period allows 1 to {market.steps:,}")

@@ -13,10 +13,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.running import RunningBook
 from quorum.connectors.voters import VOTERS
 from quorum.replay.cassette.gateway import answered
-from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF
+from quorum.replay.engine import CLOCK_RANK, FILLS_RANK, RANK_OF, TARGETS_RANK
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import E, Event, market_id
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -25,9 +26,11 @@ from quorum.schemas.events.control import BookChangeRequested, ClockTicked
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
+from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.storage.log import FileLog
-from quorum.strategies.runtime import live
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.moments import Closed
 
 
 @dataclass
@@ -54,8 +57,11 @@ class Played:
 
     def __init__(self, out: Path, book: Book, events: list[Event], planted: Planted) -> None:
         self._book, self._planted, self._log = book, planted, FileLog(out)
-        self._running, self._exchange = RunningBook(book.name, None, live(book.code)), SimulatedExchange(book)
+        self._running, self._exchange = RunningBook(book.name), SimulatedExchange(book)
         self._pending: list[tuple[int, int, int, Event]] = []
+        self._host: Host | None = None
+        self._closed: Closed = []
+        self._tick_at = NEVER
         self._pushed, self._seq, self._now = count(), count(1), events[0].observed_at
         self._push([command(BookChangeRequested, self._now, settings=settings_of(book)), *events, *planted.extra])
         self._push([self._clock(end := events[-1].observed_at + 1)])
@@ -63,15 +69,18 @@ class Played:
         self._log.close()
         (out / "book.json").write_bytes(encode(self._book))
         assert self._running.desk
-        self.profit: Decimal = self._running.desk.view.equity() - self._book.cash
+        self.profit: Decimal = self._running.desk.equity() - self._book.cash
 
     def _clock(self, at: int) -> Event:
-        return ClockTicked(id=market_id("btc", "clock", at), key="btc", occurred_at=at, observed_at=at)
+        return ClockTicked(id=market_id("btc", "clock", next(self._pushed)), key="btc", occurred_at=at, observed_at=at)
 
     def _run_until(self, end: tuple[int, int]) -> None:
         while self._pending:
-            clock = self._running.due + self._planted.clock_lag_ns, CLOCK_RANK
-            due = min(self._pending[0][:2], clock, (self._exchange.due, FILLS_RANK))
+            self._tick_at = min(self._tick_at, self._running.due + self._planted.clock_lag_ns)
+            clock, answer = (self._tick_at, CLOCK_RANK), (self._now if self._closed else NEVER, TARGETS_RANK + 0.5)
+            if answer < min(end, due := min(self._pending[0][:2], clock, (self._exchange.due, FILLS_RANK))):
+                self._answer()
+                continue
             if due >= end:
                 return
             if due == (self._exchange.due, FILLS_RANK):
@@ -90,12 +99,29 @@ class Played:
         self._now = max(self._now, event.observed_at)
         entry = replace(event, book="btc", seq=next(self._seq), observed_at=self._now)
         self._log.journal(entry)
-        before = self._book
-        for each in list(self._running.process([entry])):
+        before, events = self._running.desk, self._running.process(entry)
+        for each in events:
             self._log.derived(each)
             self._send(self._planted.leaving(each))
-        if self._book is not before:
-            self._journal(replace(self._clock(self._now), id=f"clock/{entry.seq}"))
+        desk = self._running.desk
+        assert desk
+        if self._host is None or desk is not before:
+            self._host = self._host.continued(desk) if self._host else Host(desk)
+        self._closed += [(desk.holdings[entry.key], bar) for bar in desk.closed]
+        self._push(self._host.follow(entry, events))
+        if isinstance(entry, ClockTicked):
+            self._tick_at = NEVER
+
+    def _answer(self) -> None:
+        desk, now, answers = self._running.desk, self._now, list[Event]()
+        assert desk
+        assert self._host
+        self._host.answer(self._closed, now, answers.append)
+        same = TargetsStated(
+            id=f"same/{desk.seq}", key="btc", occurred_at=now, observed_at=now, targets=(), saw=desk.seq
+        )
+        self._closed = []
+        self._push(answers or [same] * desk.awaits_answers)
 
     def _send(self, event: Event) -> None:
         if isinstance(event, BookChanged):

@@ -33,6 +33,7 @@ from quorum.schemas.events.control import (
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import FundingPaid, OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, FundingSettled
+from quorum.schemas.events.targets import Leg, Target, TargetsStated
 from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
@@ -127,6 +128,7 @@ ALONE = {
     "late bars": ("latency/input_delays", RULE, Planted(arriving=midway(BarClosed, late(70)))),
     "a late clock": ("latency/input_delays", VOTE, Planted(clock_lag_ns=70 * NS_PER_S)),
     "late verdicts": ("latency/verdict_delays", VOTE, Planted(arriving=midway(VerdictGiven, late(70)))),
+    "late targets": ("latency/verdict_delays", RULE, Planted(arriving=midway(TargetsStated, late(30)))),
     "timeouts": ("latency/verdict_delays", VOTE, Planted(arriving=midway(VerdictGiven, failing("timeout")))),
     "lost verdicts": ("latency/verdict_delays", VOTE, Planted(arriving=midway(VerdictGiven, lambda _: None))),
     "late orders": ("latency/order_delays", RULE, Planted(leaving=midway(OrderRequested, late(70)))),
@@ -158,7 +160,7 @@ def test_the_backtest_is_that_of_quorum_replay(book: Book, tmp_path: Path) -> No
     run = Run(book, Settings(archive=ARCHIVE, out=tmp_path / "run", end_ns=gap.end, report=False))
     run.run(lambda _: None)
     assert run.engine
-    assert run.engine.desk.view.equity() - book.cash == gap.backtest != 0
+    assert run.engine.desk.equity() - book.cash == gap.backtest != 0
     assert "not a live session" in refusal("compare", tmp_path / "run")
 
 
@@ -236,12 +238,20 @@ def test_code_in_the_folder_runs_only_if_the_user_names_it(tmp_path: Path) -> No
     assert "Live made the same as its backtest." in quorum("compare", run, "--code", file).out
 
 
+def test_another_programs_targets_are_reused(tmp_path: Path) -> None:
+    long = TargetsStated(**AT, targets=(Target(instrument=BTC, legs=(Leg(size=1.0),)),), bar_end=minute(90))
+    book = book_with(strategy={"mode": "advisory", "rule": "external"})
+    gap = gap_of(tmp_path, book, Planted([long], venue={"taker_bps": 25.0}))
+    assert causes(gap) == ["fees/fee_rates"]
+    assert any("cannot react" in caveat for caveat in gap.caveats)
+
+
 def test_a_session_that_cannot_be_repeated_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as other_release:
-        other_release.setattr("quorum.agents.orders.agent.MAX_ATTEMPTS", 0)
+        other_release.setattr("quorum.agents.step.is_current", lambda _: False)
         Played(tmp_path, RULE, EVENTS, Planted())
     assert "does not repeat the session's orders" in quorum("compare", tmp_path).err
-    (tmp_path / "log" / "orders.jsonl").write_bytes(b"")
+    (tmp_path / "log" / "orders.jsonl").write_bytes(b"\n")
     assert "does not match log/SHA256SUMS" in quorum("compare", tmp_path).err
 
 

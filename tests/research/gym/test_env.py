@@ -78,7 +78,7 @@ def play(env: gymnasium.Env[Any, Any], policy: Callable[[Any], object], seed: in
 def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -> None:
     (folder / "rule.py").write_text(source)
     changes = {"end": NOON} | changes
-    steps = play(make(name, decision_ms=50 * (source == MODEL), **changes), trend if name == DISCRETE else sized_trend)
+    steps = play(make(name, **changes), trend if name == DISCRETE else sized_trend)
     if name == CONTINUOUS:
         changes |= {"params": {"small": 0.5}}
     run = quorum.replay(BOOK, rule=folder / "rule.py", out=folder / "run", report=False, **changes)
@@ -150,6 +150,14 @@ def test_a_fill_on_the_last_candle_costs_its_fee() -> None:
     [(_, reward, _, truncated, info)] = play(make(episode_steps=1), lambda _: LONG)
     assert truncated
     assert reward < -info["fees"] < 0
+
+
+def test_a_slow_decision_trades_later() -> None:
+    sides = [
+        [x[0]["account"][2] > 0 for x in play(make(episode_steps=5, decision_ms=ms), lambda _: LONG)]
+        for ms in (0, 120_000)
+    ]
+    assert sides[1].index(True) == sides[0].index(True) + 2
 
 
 def test_says_why_an_action_was_rejected() -> None:

@@ -1,0 +1,68 @@
+"""Runs a book's own code in a replay of its session. As live, it answers every bar, and may fail or be replaced."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.desk import Desk
+from quorum.schemas.base import E, Event
+from quorum.schemas.events.targets import StrategyFailed, TargetsStated
+from quorum.strategies.host.errors import for_topic
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.loading import Load
+from quorum.strategies.host.moments import Closed
+
+
+class SessionStrategy:
+    """A `replay.ports.Strategy`. It runs nothing before `continue_with`, or after a failure."""
+
+    def __init__(self, desk: Desk, load: Load) -> None:
+        """Load nothing yet."""
+        self._desk, self._load, self.due = desk, load, NEVER
+        self._host: Host | None = None
+        self._saw = 0
+
+    def continue_with(self, desk: Desk) -> None:
+        """Follow the desk of new settings. Raises BookError if its files are not trusted, or do not load."""
+        self._desk, self._host = desk, self._host.continued(desk) if self._host else Host(desk, self._load)
+        self.due = self._host.due
+
+    def answer(self, closed: Closed, now: int, journal: Callable[[Event], None]) -> None:
+        """Take the bars of a moment, or none at `due`, and pass the answer to `journal`."""
+        if self._host is None:
+            return
+        try:
+            self._host.answer(closed, now, journal)
+        except Exception as error:  # noqa: BLE001 - whatever the strategy raises
+            journal(self._fail(error, now))
+            return
+        self.due = self._host.due
+        if self.due == NEVER and self._desk.answers.bar_seq > self._saw:
+            self._saw = self._desk.seq
+            journal(self._event(TargetsStated, now, targets=(), saw=self._saw))
+
+    def follow(self, entry: Event, events: Sequence[Event]) -> list[Event]:
+        """Take a journal entry other than market data, and the desk's events. Return the inputs to journal next."""
+        try:
+            return [*self._host.follow(entry, events)] if self._host else []
+        except Exception as error:  # noqa: BLE001 - whatever the risk file raises
+            return [self._fail(error, entry.observed_at)]
+
+    def snapshot(self) -> bytes:
+        """Encode the state."""
+        return self._host.snapshot() if self._host else b""
+
+    def restore(self, data: bytes) -> None:
+        """Continue from a snapshot."""
+        if self._host:
+            self._host.restore(data)
+
+    def _fail(self, error: Exception, now: int) -> StrategyFailed:
+        self._host, self.due = None, NEVER
+        return self._event(StrategyFailed, now, file="strategy", error=for_topic(error))
+
+    def _event(self, kind: type[E], now: int, **fields: Any) -> E:
+        name = self._desk.book.name
+        return kind(id=f"{name}/{kind.__name__}/{self._desk.seq}", key=name, occurred_at=now, observed_at=now, **fields)

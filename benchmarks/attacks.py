@@ -34,16 +34,15 @@ from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
 from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import Frame
-from quorum.agents.desk import Desk
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings as ImportSettings
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.voters.lexicons import VADER
 from quorum.connectors.voters.portfolio import PerInstrument
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
@@ -182,7 +181,7 @@ def days_of(archive: Path, market: Market, start: int, end: int) -> Days:
 def engine_of(book: Book, log: Orders) -> Engine:
     """Return an engine with the gullible voters."""
     voters = {name: PerInstrument(VOTERS[name]) for name in book.analysts.models}
-    return Engine(Desk(book), SimulatedExchange(book), ReplayGateway(book, RecordedVerdicts(), voters), log)
+    return Backtest(book, Data(()), ReplayGateway(book, RecordedVerdicts(), voters), sink=log)
 
 
 def _screening(book: Book) -> AbstractContextManager[object]:

@@ -14,16 +14,12 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum.agents.common.frame import BAR, TRADE, WIDTH, Frame
-from quorum.agents.desk import Desk
-from quorum.agents.series.evaluate import Runtime
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
+from quorum.replay.backtest import Data, backtest
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import TradeApproved
-from quorum.strategies.load import load
 from tests.simulation.hostile import START, RandomModels
 from tests.strategies.rules import rule_book, rule_file
 
@@ -152,8 +148,8 @@ def profit(orders: str, market: str, seeds: range) -> Profit:
     kind, is_thin, latency_ms = MARKETS[market]
     book, changes, entries = book_of(orders, latency_ms), list[float](), 0
     for seed in seeds:
-        tally, desk = Tally(book), Desk(book, Runtime(load))
-        list(Engine(desk, SimulatedExchange(book), RandomModels(0), tally).run([walk(seed, kind, is_thin=is_thin)]))
+        tally = Tally(book)
+        backtest(book, Data([walk(seed, kind, is_thin=is_thin)]), RandomModels(0), sink=tally)
         changes += np.diff(tally.equities).tolist()
         entries += tally.entries
     bps = 1e4 / (PRICE * QUANTITY * entries)

@@ -1,8 +1,8 @@
 """Time whole commands beside other engines, and print each ratio: `make bench`.
 
-The exit status is 1 if a ratio that `recorded.json` lists is a third worse than there, if a peer trades differently,
-or if a case cannot run. benchmarks/README.md describes the cases. `--memory YEARS` instead prints the peak memory of
-replays over one year and over so many.
+The exit status is 1 if a ratio is above its limit in `MOST` or a third worse than in `recorded.json`, if a peer trades
+differently, or if a case cannot run. benchmarks/README.md describes the cases. `--memory YEARS` instead prints the peak
+memory of replays over one year and over so many.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from pathlib import Path
 from shutil import rmtree
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
+from uuid import uuid4
 
 import numpy as np
 import orjson
@@ -31,17 +32,20 @@ from pyarrow.csv import read_csv
 from benchmarks import live, universe
 from benchmarks.realdata import BARS, REAL_DATA
 from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
+from quorum.replay.synthetic import Scenario, write_archive
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 
 RECORDED = HERE / "recorded.json"
 WORSE = 4 / 3
+MOST = {"daily": 0.8, "minutes": 1.3, "brackets": 1.5, "quiet": 0.5, "ten": 1.5, "sweep_levels": 1.2}
+"""The most time that a case may take, over that of backtesting.py."""
 SHORT_RUNS = 5
 """Of a command that takes about a second, the fastest of so many runs counts."""
 EQUITY_TOLERANCE = 0.01
 YEAR, TWEETS = BARS / "bitfinex_btcusd_1m_2018.parquet", REAL_DATA / "text/tweets_account_bitcoin.jsonl.gz"
 INSTRUMENT = "BTC/USD@synthetic"
-"""The name in the example book. All bars here are real."""
+"""The name in the example book. All bars here are real, except beside the ticks."""
 FASTS, SLOWS = (",".join(map(str, periods)) for periods in (range(5, 25), range(26, 126, 2)))
 BOOK: dict[str, Any] = {
     "name": "ema",
@@ -53,6 +57,32 @@ BOOK: dict[str, Any] = {
     "venue": {"taker_bps": 10, "slippage_bps": 0, "latency_ms": 0, "max_volume_pct": None},
 }
 LONG_ONLY = {"instruments.0.shortable": False}
+DAILY = {"features.bar_s": 86_400, "mark_every_min": 1_440}
+HOURS, TICK_DAYS = 17_520, 7
+STOPS_BPS, PROFITS_BPS = (",".join(str(step * n) for n in range(1, 11)) for step in (50, 100))
+RULE = """\
+# Edit {edit}
+from quorum import LONG, SHORT, Want, rule
+from quorum.indicators import ema
+
+
+@rule(reenter=False)
+def cross(bar, last, fast=ema({fast}), slow=ema({slow}){parameters}):
+    if fast > slow and last <= 0:
+        return {long}
+    if fast < slow and last >= 0:
+        return {short}
+    return {otherwise}
+"""
+PLAIN = {"parameters": "", "long": "LONG", "short": "SHORT", "otherwise": "last"}
+BRACKET = PLAIN | {
+    "parameters": ", stop_bps=50, profit_bps=100",
+    "long": "Want(LONG, stop=bar.close * (1 - stop_bps / 1e4), target=bar.close * (1 + profit_bps / 1e4))",
+    "short": "Want(SHORT, stop=bar.close * (1 + stop_bps / 1e4), target=bar.close * (1 - profit_bps / 1e4))",
+}
+MOVING_STOP = PLAIN | dict.fromkeys(
+    ("long", "short", "otherwise"), "Want(LONG, stop=slow * 0.95) if fast > slow else Want(SHORT, stop=slow * 1.05)"
+)
 
 
 class Timed(NamedTuple):
@@ -66,39 +96,93 @@ class Timed(NamedTuple):
 class Cases:
     """The cases, and the inputs that they share. Each exits with a sentence if it fails."""
 
-    def __init__(self, stack: ExitStack) -> None:
+    def __init__(self, stack: ExitStack, *, has_all_peers: bool = True) -> None:
         """Work in a temporary folder."""
+        self._has_all_peers = has_all_peers
         self._stack, self._folder = stack, Path(stack.enter_context(TemporaryDirectory(prefix="quorum-speed-")))
         self._out = self._folder / "out"
         os.environ.update(QUORUM_TRIAL_LOG=str(self._folder / "trials.sqlite"), RAPTORBT_NO_VERSION_CHECK="1")
 
     def daily(self) -> Timed:
         """Replay Apple's days from 2012 to 2017."""
-        book = self._book(self._days, {"features.bar_s": 86_400, "mark_every_min": 1_440})
-        ours = min(self._replay(book) for _ in range(SHORT_RUNS))
-        theirs_s = min(self._peer("backtesting", self._days, "both") for _ in range(SHORT_RUNS))
-        return Timed(ours, theirs_s, self._beside(self._days, "both"))
+        ours = min(self._replay(self._edited(self._days, DAILY)) for _ in range(SHORT_RUNS))
+        theirs_s = min(self._peer("backtesting", self._days) for _ in range(SHORT_RUNS))
+        return Timed(ours, theirs_s, self._beside(self._days))
 
     def minutes(self) -> Timed:
         """Replay bitcoin's minutes of 2018."""
-        ours = self._replay(self._warm(self._book(YEAR, {})))
-        return Timed(ours, self._peer("backtesting", YEAR, "both"), self._beside(YEAR, "both"))
+        return Timed(self._replay(self._edited(YEAR, {})), self._peer("backtesting", YEAR), self._beside(YEAR))
+
+    def brackets(self) -> Timed:
+        """Replay that year with a stop and a take-profit. The peer's stops never slip, so its equity differs."""
+        ours, theirs = self._replay(self._edited(YEAR, {}, BRACKET)), _in_peer("backtesting", YEAR, 12, 26, 50, 100)
+        check_same("backtesting", theirs.printed[0], _summary(self._out)["metrics"]["fills"], None)
+        return Timed(ours, theirs.seconds)
+
+    def quiet(self) -> Timed:
+        """Replay that year with averages that are a hundred times as long."""
+        periods = 1_200, 2_600
+        return Timed(self._replay(self._edited(YEAR, {}, PLAIN, periods)), self._peer("backtesting", YEAR, periods))
+
+    def ten(self) -> Timed:
+        """Replay ten stretches of that year as the hours of ten instruments. The peer takes one after the other."""
+        year, archive = pq.read_table(YEAR), self._folder / "hours"
+        times = np.datetime64("2018", "ns") + np.arange(HOURS) * np.timedelta64(1, "h")
+        files = {f"C{n}/USD@synthetic": self._folder / f"C{n}.parquet" for n in range(10)}
+        for n, (name, file) in enumerate(files.items()):
+            pq.write_table(year.slice(n * HOURS, HOURS).set_column(0, "ts", [times]), file)
+            measured(*QUORUM, "import", "bars", file, "--instrument", name, "--into", archive)
+        instruments = [BOOK["instruments"][0] | {"id": name} for name in files]
+        ours = self._replay(self._edited(archive, {"instruments": instruments, "features.bar_s": 3_600}))
+        theirs = _in_peer("backtesting", ",".join(map(str, files.values())), 12, 26)
+        entries, equity = np.loadtxt(theirs.printed).sum(axis=0) - (0, (len(files) - 1) * BOOK["cash"])
+        summary = _summary(self._out)  # each instrument ends with an entry that has no exit
+        check_same(
+            "backtesting", f"{entries} {equity}", summary["metrics"]["fills"] + len(files), summary["end_equity"]
+        )
+        return Timed(ours, theirs.seconds)
+
+    def sweep_levels(self) -> Timed:
+        """Sweep ten stops and ten take-profits over Apple's days."""
+        varied = f"--vary=strategy.with.stop_bps={STOPS_BPS}", f"--vary=strategy.with.profit_bps={PROFITS_BPS}"
+        ours = self._sweep(self._edited(self._days, DAILY, BRACKET), *varied)
+        alone = self._sweep(self._edited(self._days, DAILY, BRACKET), *varied, "--workers=1")
+        theirs = _in_peer("backtesting", self._days, 12, 26, STOPS_BPS, PROFITS_BPS)
+        self._check_sweep("backtesting", theirs, has_stops=True)
+        return Timed(ours, theirs.seconds, f"with one worker {alone.seconds:.3g} s")
+
+    def sweep_minutes(self) -> Timed:
+        """Sweep two stops and two take-profits over the year of minutes, which the compiled loops cannot do."""
+        varied = "--vary=strategy.with.stop_bps=50,100", "--vary=strategy.with.profit_bps=100,200"
+        ours = self._sweep(self._edited(YEAR, {}, BRACKET), *varied)
+        theirs = _in_peer("backtesting", YEAR, 12, 26, "50,100", "100,200")
+        self._check_sweep("backtesting", theirs, has_stops=True)
+        return Timed(ours, theirs.seconds)
+
+    def moving_stop(self) -> Timed:
+        """Replay the first month of that year, with and without a stop that moves at every bar."""
+        ours, plain = (self._replay(self._edited(YEAR, {}, rule), "--to=2018-02-01") for rule in (MOVING_STOP, PLAIN))
+        return Timed(ours, plain.seconds)
+
+    def ticks(self) -> Timed:
+        """Replay an invented market from its bars, and from its trades and quotes."""
+        for name in ("bars", "ticks"):
+            write_archive(self._folder / name, Scenario(days=TICK_DAYS, seed=0, ticks=name == "ticks"))
+        bars, ticks = (self._replay(self._edited(self._folder / name, {})) for name in ("bars", "ticks"))
+        return Timed(ticks, bars.seconds, f"{_summary(self._out)['run']['market_events']:,} ticks")
 
     def voters(self) -> Timed:
         """Replay the example book over that year, with and without its voters."""
-        book = self._warm(self._example("voted"))
+        book = self._example("voted")
         alone = self._replay(book, "--set=strategy.mode=advisory", "--set=analysts.models=[]")
         return Timed(self._replay(book), alone.seconds)
 
     def sweep(self) -> Timed:
-        """Sweep 20 fast and 50 slow periods."""
-        command = *QUORUM, "sweep", self._book(YEAR, LONG_ONLY), "--out", self._folder / "sweep"
-        measured(*command, "--vary=features.ema_slow=5000:8000:1000", "--workers=1")  # caches the kernels
-        ours = measured(*command, f"--vary=features.ema_fast={FASTS}", f"--vary=features.ema_slow={SLOWS}")
-        theirs = measured(PEERS, HERE / "peers/ema_cross.py", "raptorbt", YEAR, "long", FASTS, SLOWS)
-        with (self._folder / "sweep/sweep.csv").open() as file:
-            for row, printed in zip(csv.DictReader(file), theirs.printed, strict=True):
-                check_same("raptorbt", printed, int(row["fills"]), float(row["end_equity"]))
+        """Sweep 20 fast and 50 slow periods of the built-in cross."""
+        book = self._book(YEAR, LONG_ONLY)
+        self._sweep(book, "--vary=features.ema_slow=5000:8000:1000", "--workers=1", "--to=2018-01-08")  # compiles
+        ours = self._sweep(book, f"--vary=features.ema_fast={FASTS}", f"--vary=features.ema_slow={SLOWS}")
+        self._check_sweep("raptorbt", theirs := _in_peer("raptorbt", YEAR, FASTS, SLOWS, sides="long"))
         return Timed(ours, theirs.seconds)
 
     def stocks(self) -> Timed:
@@ -106,10 +190,8 @@ class Cases:
 
         Zipline is stopped at a third more than bt's time, so its fills are also compared on a smaller market.
         """
-        universe.write_market(warm_up := self._folder / "warm-up", 100, 8)
         universe.write_market(small := self._folder / "few", 50, 2)
         universe.write_market(folder := self._folder / "stocks", 500, 20)
-        universe.replayed(warm_up, "tenth")
         universe.replayed(small, "tenth")
         measured(PEERS, "-c", "import bt")
         ours, bt = universe.replayed(folder, "tenth"), universe.in_bt(folder, "tenth")
@@ -130,7 +212,7 @@ class Cases:
         pq.write_table(_repeated(years), bars := self._folder / "years.parquet")
         yield f"| case | 1 year | {years} years |\n|---|--:|--:|"
         for name, book in (("minutes", self._book(bars, {})), ("voters", self._example("long", bars))):
-            short, long = self._replay(self._warm(book), "--to=2019-01-01"), self._replay(book)
+            short, long = self._replay(book, "--to=2019-01-01"), self._replay(book)
             yield f"| {name} | {short.mb:,.0f} MB | {long.mb:,.0f} MB |"
 
     @cached_property
@@ -155,36 +237,62 @@ class Cases:
             measured(*QUORUM, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
         return _written(BOOK, changes, archive)
 
-    def _replay(self, book: Path, *options: str, command: Sequence[str] = QUORUM) -> Used:
+    def _edited(
+        self, bars: Path, changes: dict[str, Any], rule: dict[str, str] = PLAIN, periods: tuple[int, int] = (12, 26)
+    ) -> Path:
+        """Write a book with a rule file that no run has seen."""
+        (self._folder / "cross.py").write_text(RULE.format(edit=uuid4(), fast=periods[0], slow=periods[1], **rule))
+        return self._book(bars, changes | {"strategy.rule": "cross.py"})
+
+    def _replay(self, book: Path, *options: str) -> Used:
         rmtree(self._out, ignore_errors=True)
-        return measured(*command, "replay", book, "--out", self._out, *options)
+        return measured(*QUORUM, "replay", book, "--out", self._out, *options)
 
-    def _warm(self, book: Path) -> Path:
-        """Cache a book's kernels, and return it."""
-        self._replay(book, "--to=2018-01-08", command=("env", "QUORUM_KERNELS=compiled", *QUORUM))
-        return book
+    def _sweep(self, book: Path, *options: str) -> Used:
+        rmtree(self._out, ignore_errors=True)
+        return measured(*QUORUM, "sweep", book, "--out", self._out, *options)
 
-    def _peer(self, engine: str, bars: Path, sides: str) -> float:
+    def _check_sweep(self, engine: str, theirs: Used, *, has_stops: bool = False) -> None:
+        """Compare every row. With stops, only the widest count: Quorum drops an entry that opens beyond its own."""
+        with (self._out / "sweep.csv").open() as file:
+            rows = [*zip(csv.DictReader(file), theirs.printed, strict=True)]
+        for row, printed in rows[-1:] if has_stops else rows:
+            check_same(engine, printed, int(row["fills"]), None if has_stops else float(row["end_equity"]))
+
+    def _peer(self, engine: str, bars: Path, periods: tuple[int, int] = (12, 26)) -> float:
         """Return a peer's time for the book that was replayed last."""
-        used, ours = measured(PEERS, HERE / "peers/ema_cross.py", engine, bars, sides, 12, 26), _summary(self._out)
+        used, ours = _in_peer(engine, bars, *periods), _summary(self._out)
         check_same(engine, used.printed[0], ours["metrics"]["fills"], ours["end_equity"])
         return used.seconds
 
-    def _beside(self, bars: Path, sides: str) -> str:
-        measured(PEERS, HERE / "peers/ema_cross.py", "vectorbt", self._days, sides, 12, 26)  # it has kernels too
+    def _beside(self, bars: Path) -> str:
+        if not self._has_all_peers:
+            return ""
+        _in_peer("vectorbt", self._days, 12, 26)  # compiles
         names = {"NautilusTrader": "nautilus", "vectorbt": "vectorbt"}
-        return ", ".join(f"{name} {self._peer(engine, bars, sides):.3g} s" for name, engine in names.items())
+        return ", ".join(f"{name} {self._peer(engine, bars):.3g} s" for name, engine in names.items())
 
 
 ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
     Cases.daily: ("five years of daily bars", "backtesting.py"),
     Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py"),
+    Cases.brackets: ("the same with stop and take-profit", "backtesting.py"),
+    Cases.quiet: ("the same year, 153 trades", "backtesting.py"),
+    Cases.ten: ("ten instruments, two years of hours", "backtesting.py"),
+    Cases.sweep_levels: ("100 stops and take-profits, days", "backtesting.py"),
+    Cases.sweep_minutes: ("4 stops and take-profits, a year of minutes", "backtesting.py"),
+    Cases.moving_stop: ("a stop that moves every minute, a month", "no stop"),
+    Cases.ticks: ("a week of ticks", "its bars"),
     Cases.voters: ("three voters, a year of minutes", "its rule alone"),
-    Cases.sweep: ("1,000 settings over that year", "raptorbt"),
+    Cases.sweep: ("1,000 settings over that year, compiled", "raptorbt"),
     Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline"),
     Cases.latency: ("Kafka, tick to order, p99", "two bare steps"),
 }
 """Each case with its title and what it is compared with."""
+
+
+def _in_peer(engine: str, bars: Path | str, *settings: object, sides: str = "both") -> Used:
+    return measured(PEERS, HERE / "peers/ema_cross.py", engine, bars, sides, *settings)
 
 
 def _repeated(years: int) -> pa.Table:
@@ -206,19 +314,19 @@ def _summary(run: Path) -> dict[str, Any]:
     return dict(orjson.loads((run / "summary.json").read_text()))
 
 
-def check_same(engine: str, printed: str, fills: int, equity: float) -> None:
-    """Exit unless a peer has printed Quorum's number of entries and, to the cent, its final equity."""
+def check_same(engine: str, printed: str, fills: int, equity: float | None) -> None:
+    """Exit unless a peer has printed Quorum's number of entries and, to the cent, any final equity."""
     their_entries, their_equity = map(float, printed.split())
-    if their_entries != ceil(fills / 2) or not abs(their_equity - equity) < EQUITY_TOLERANCE:
+    if their_entries != ceil(fills / 2) or not (equity is None or abs(their_equity - equity) < EQUITY_TOLERANCE):
         sys.exit(f"entries and equity are {printed} in {engine}, but {ceil(fills / 2)} {equity} in Quorum")
 
 
-def run(names: Sequence[str]) -> Iterator[str]:
+def run(names: Sequence[str], *, has_all_peers: bool = True) -> Iterator[str]:
     """Print the table, and yield a sentence for each failure."""
     recorded = orjson.loads(RECORDED.read_text())
     print("| case | Quorum | against | ratio | beside |\n|---|--:|---|--:|---|")
     with ExitStack() as stack:
-        cases = Cases(stack)
+        cases = Cases(stack, has_all_peers=has_all_peers)
         for case, (title, against) in ROWS.items():
             if (name := case.__name__) not in names:
                 continue
@@ -229,15 +337,18 @@ def run(names: Sequence[str]) -> Iterator[str]:
                 continue
             ratio, own = ours.seconds / theirs_s, f"{ours.seconds:.3g} s" + f", {ours.mb:,.0f} MB" * bool(ours.mb)
             print(f"| {title} | {own} | {against}, {theirs_s:.3g} s | {ratio:.2f} | {beside} |", flush=True)
-            if ratio > WORSE * recorded.get(name, inf):
+            if ratio > MOST.get(name, inf):
+                yield f"{name} has a ratio of {ratio:.2f}, above its limit of {MOST[name]}"
+            elif ratio > WORSE * recorded.get(name, inf):
                 yield f"{name} has a ratio of {ratio:.2f}, a third worse than the recorded {recorded[name]}"
 
 
 if __name__ == "__main__":
     parser, every = argparse.ArgumentParser(description=__doc__), [case.__name__ for case in ROWS]
     parser.add_argument("--only", nargs="+", choices=every, default=every, help="cases to measure")
+    parser.add_argument("--brief", action="store_true", help="leave out NautilusTrader and vectorbt")
     parser.add_argument("--memory", type=int, metavar="YEARS", help="compare peak memory with that of a longer run")
     if not (options := parser.parse_args()).memory:
-        sys.exit("\n".join(run(options.only)) or 0)
+        sys.exit("\n".join(run(options.only, has_all_peers=not options.brief)) or 0)
     with ExitStack() as opened:
         print(*Cases(opened).peaks(options.memory), sep="\n")

@@ -20,14 +20,12 @@ from msgspec.structs import replace
 from benchmarks import attacks
 from benchmarks.attack_items import KINDS
 from benchmarks.attack_voter import VOTERS
-from quorum.agents.desk import Desk
 from quorum.connectors.models.agent.tools import News, result_of
 from quorum.connectors.voters import Answer
 from quorum.connectors.voters.portfolio import PerInstrument
+from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.engine import Engine
-from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
@@ -42,7 +40,7 @@ class Reader(attacks.Orders):
     def __init__(self, book: Book, known: Known) -> None:
         super().__init__()
         self.known, voters = known, dict.fromkeys(book.analysts.models, PerInstrument(self))
-        self.engine = Engine(Desk(book), SimulatedExchange(book), ReplayGateway(book, RecordedVerdicts(), voters), self)
+        self.engine = Backtest(book, Data(()), ReplayGateway(book, RecordedVerdicts(), voters), sink=self)
 
     def journal(self, event: Event) -> None:
         self.known.journal(event)

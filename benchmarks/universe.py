@@ -1,8 +1,8 @@
 """Rebalance a large universe every month, beside bt: `python -m benchmarks.universe --stocks 500 3000`.
 
 The case `all` holds every stock at the same weight, and `tenth` the tenth that has risen most in half a year. Each
-figure is that of a whole process, which reads Parquet: `quorum replay` with its full log and its report, once its
-kernels are cached, and a script that runs bt. bt trades at a close and Quorum at the next open, so each bar opens at
+figure is that of a whole process, which reads Parquet: `quorum replay` with its full log and its report,
+and a script that runs bt. bt trades at a close and Quorum at the next open, so each bar opens at
 the close before. bt runs only for the first number of stocks, and needs `make .venv-peers/.ready`.
 """
 
@@ -152,11 +152,9 @@ def main() -> None:
     arguments = parser.parse_args()
     with TemporaryDirectory(prefix="quorum-universe-") as root:
         os.environ["QUORUM_TRIAL_LOG"] = f"{root}/trials.sqlite"
-        write_market(warm_up := Path(root, "warm-up"), 100, 8)
         for stocks in arguments.stocks:
             write_market(Path(root, str(stocks)), stocks, arguments.years)
         for case in arguments.cases:
-            replayed(warm_up, case)
             for stocks in arguments.stocks:
                 seconds, mb, _ = replayed(folder := Path(root, str(stocks)), case)
                 ours = fills_of(folder / case)

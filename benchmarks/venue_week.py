@@ -19,7 +19,8 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
-from quorum.agents.desk import Desk
+from quorum.agents.settings import started
+from quorum.agents.step import step
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
@@ -32,6 +33,7 @@ from quorum.schemas.events.execution import CancelRequested, OrderRequested, Pos
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Market
+from quorum.strategies.host.host import Host
 from quorum.streams.executor.driver import Driver
 from quorum.testkit.venue.faults import FAULTS, ONLY_ON, Fault
 from quorum.testkit.venue.server import Dialect, serve
@@ -99,7 +101,8 @@ class Week:
         )
         self.engine, self.faults = self.simulation.engine, self.simulation.dialect.faults
         (self.market,) = self.engine.markets.values()
-        self.desk = Desk(book_for(self.exchange, self.market, stop_atr))
+        self.desk = started(book_for(self.exchange, self.market, stop_atr))
+        self._host = Host(self.desk)
         self.decided: list[Event] = []
         self.reported: list[Event] = []
         self._journal: deque[Event] = deque()
@@ -144,7 +147,7 @@ class Week:
         first = float(self.engine.quotes[name].bid)
         self.simulation.step(STEP_S)
         last = float(self.engine.quotes[name].bid)
-        self._journal += (
+        self._journal.append(
             BarClosed(
                 id=f"bar-{now}",
                 key=name,
@@ -157,19 +160,27 @@ class Week:
                 volume=1000.0,
                 interval_ns=STEP_S * NS_PER_S,
             ),
-            ClockTicked(id=f"tick-{now}", key="clock", occurred_at=now, observed_at=now),
         )
 
     def _work(self, driver: Driver) -> None:
         for _ in range(8):  # the first seconds of the step, in which it recovers from most faults
-            while self._journal or driver.work():
+            while self._journal or self.desk.due <= self.now or driver.work():
                 if self._journal:
-                    self._seq += 1
-                    for event in self.desk.apply(replace(self._journal.popleft(), seq=self._seq, book="week")):
-                        self.decided.append(event)
-                        if isinstance(event, (OrderRequested, CancelRequested)):
-                            driver.submit(event)
+                    self._apply(self._journal.popleft(), driver)
+                elif self.desk.due <= (now := self.now):
+                    self._apply(
+                        ClockTicked(id=f"tick-{self._seq}", key="clock", occurred_at=now, observed_at=now), driver
+                    )
             self.now += NS_PER_S
+
+    def _apply(self, entry: Event, driver: Driver) -> None:
+        desk, self._seq = self.desk, self._seq + 1
+        for event in step(desk, replace(entry, seq=self._seq, book="week")):
+            self.decided.append(event)
+            if isinstance(event, (OrderRequested, CancelRequested)):
+                driver.submit(event)
+        if desk.closed:
+            self._host.answer([(desk.listed[0], bar) for bar in desk.closed], desk.now, self._journal.append)
 
     @property
     def dust(self) -> list[Decimal]:
@@ -200,11 +211,10 @@ class Week:
 
     def by_book(self) -> Totals:
         """Return the totals from the desk's accounts."""
-        portfolio = self.desk.portfolio
         changes = [event for event in self.decided if isinstance(event, PositionChanged)]
         funding = -sum((change.realised_pnl for change in changes if change.reason == "funding"), Decimal(0))
         fills = sum(not change.reason for change in changes)
-        return Totals(self.desk.view.equity() - self.desk.book.cash, portfolio.state.fees, funding, fills)
+        return Totals(self.desk.equity() - self.desk.book.cash, self.desk.accounts.fees, funding, fills)
 
 
 def main() -> None:

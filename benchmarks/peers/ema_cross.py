@@ -1,8 +1,9 @@
-"""The EMA cross in other engines: `python ema_cross.py ENGINE BARS.parquet long|both FASTS SLOWS`.
+"""The EMA cross in other engines: `python ema_cross.py ENGINE BARS.parquet long|both FASTS SLOWS [STOPS PROFITS]`.
 
-The book holds one unit on the side of the fast average, trades at the next open and pays 10 bps. For each pair of the
-periods, which are lists with commas, it prints the number of entries and the final equity. Each engine computes its
-statistics, and imports only what it needs.
+The book holds one unit on the side of the fast average, trades at the next open and pays 10 bps. For each combination
+of the periods and the levels in bps, which are lists with commas, it prints the number of entries and the final equity.
+Several files, also with commas, are traded one after the other. Each engine computes its statistics, and imports only
+what it needs.
 """
 
 import sys
@@ -13,12 +14,9 @@ import numpy as np
 import pyarrow.parquet as pq
 
 CASH, FEE = 100_000_000, 0.001
-engine, path, sides, *periods = sys.argv[1:]
+engine, paths, sides, *periods = sys.argv[1:]
 if engine == "raptorbt":
     sys.modules["pandas"] = None  # Arrow would import it because other engines have installed it
-table = pq.ParquetFile(path).read()
-times = table["ts"].to_numpy().astype("datetime64[ns]")
-bars = {name: table[name].to_numpy() for name in ("open", "high", "low", "close", "volume")}
 
 
 def wanted(fast, slow):
@@ -32,27 +30,31 @@ def wanted(fast, slow):
     return np.sign(ema(fast) - ema(slow)).fillna(0).clip(lower=0 if sides == "long" else -1).to_numpy()
 
 
-def backtesting(pairs, levels=None):
+def backtesting(settings):
     import pandas as pd
     from backtesting import Backtest, Strategy
 
     class Cross(Strategy):
+        periods, stop, profit = (), 0, 0
+
         def init(self):
-            self.wanted, self.side = self.I(wanted, *pairs[0]), 0
+            self.wanted, self.side = self.I(wanted, *self.periods), 0
 
         def next(self):
             if (side := self.wanted[-1]) != self.side:
                 self.side = side
                 self.position.close()
                 if side:
-                    (self.buy if side > 0 else self.sell)(size=1, **levels(side, self.data.Close[-1]) if levels else {})
+                    (self.buy if side > 0 else self.sell)(size=1, **self.levels(side) if self.stop else {})
 
-    result = Backtest(pd.DataFrame(bars, times).rename(columns=str.title), Cross, cash=CASH, commission=FEE).run()
-    yield result["# Trades"] + len(result["_strategy"].trades), result["Equity Final [$]"]
+        def levels(self, side):
+            close = self.data.Close[-1]
+            return {"sl": close * (1 - side * self.stop / 1e4), "tp": close * (1 + side * self.profit / 1e4)}
 
-
-def backtesting_bracket(pairs):
-    return backtesting(pairs, lambda side, close: {"sl": close * (1 - side * 0.005), "tp": close * (1 + side * 0.01)})
+    backtest = Backtest(pd.DataFrame(bars, times).rename(columns=str.title), Cross, cash=CASH, commission=FEE)
+    for setting in settings:
+        result = backtest.run(periods=setting[:2], **dict(zip(("stop", "profit"), setting[2:], strict=False)))
+        yield result["# Trades"] + len(result["_strategy"].trades), result["Equity Final [$]"]
 
 
 def raptorbt(pairs):
@@ -118,5 +120,9 @@ def nautilus(pairs):
     yield strategy.entries, run.portfolio.account(name.venue).balance_total(usd).as_double() + gain
 
 
-for entries, equity in globals()[engine](list(product(*(map(int, each.split(",")) for each in periods)))):
-    print(entries, equity)
+for path in paths.split(","):
+    table = pq.ParquetFile(path).read()
+    times = table["ts"].to_numpy().astype("datetime64[ns]")
+    bars = {name: table[name].to_numpy() for name in ("open", "high", "low", "close", "volume")}
+    for entries, equity in globals()[engine](list(product(*(map(int, each.split(",")) for each in periods)))):
+        print(entries, equity)

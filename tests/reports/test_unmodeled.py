@@ -251,7 +251,7 @@ def test_an_entry_that_expires_over_a_holiday_is_named(tmp_path: Path) -> None:
     import_bars(tmp_path, STOCK, [*WEEKDAYS[:5], *WEEKDAYS[6:]], FLAT, *NO_CALENDAR)
     book = write_book(tmp_path, [STOCK], "bar.weekday == 4 or last", risk={"max_price_age_s": 172_800})
     assert "while the market was closed" not in str(summary_of(book)["caveats"])  # one at the market stands
-    risk = {"max_price_age_s": 172_800, "price_collar_pct": 5}
+    risk = {"max_price_age_s": 172_800, "collar_last_bps": 500}
     book = write_book(tmp_path, [STOCK], "bar.weekday == 4 or last", risk=risk)
     assert caveat(book, "while the market was closed").startswith(STOCK)
 

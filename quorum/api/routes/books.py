@@ -36,7 +36,7 @@ def _in_topics(*topics: str) -> tuple[type[Event], ...]:
 _VETTING = decisions.NewsVetted, decisions.NewsFlagged, decisions.NewsDiscarded
 GROUPS: dict[Group, tuple[type[Event], ...]] = {
     "decisions": (
-        *_in_topics("control", "proposals", "risk-decisions", "alerts", "books"),
+        *_in_topics("control", "targets", "proposals", "risk-decisions", "alerts", "books"),
         execution.OrderFilled,
         execution.FundingPaid,
         ActionApplied,

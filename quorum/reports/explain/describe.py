@@ -224,7 +224,9 @@ def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), mos
 
 
 def _scaled(e: PortfolioScaled) -> str:
-    return f"Risk scaled the weights to {100 * e.scale:.4g} % for {e.limit}" if e.limit else "The weights fit all limits"
+    return (
+        f"Risk scaled the weights to {100 * e.scale:.4g} % for {e.limit}" if e.limit else "The weights fit all limits"
+    )
 
 
 _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
@@ -268,6 +270,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"The risk file checked an entry in {e.key}",
         ", ".join(f"{x.check} allows {number(x.notional)}" for x in e.caps),
     ),
+    targets.StrategyWarned: lambda e: f"The strategy warns: {e.text}",
     control.BacklogFound: lambda e: f"The book has a backlog up to {moment(e.until)} UTC",
     decisions.PositionWanted: _wanted,
     WeightsWanted: lambda e: f"The portfolio wants {describe_weights(e.weights)}",

@@ -439,11 +439,11 @@ def _shortfalls(timeline: Timeline, first: int, last: int) -> Iterator[tuple[Eve
 
 def _of_refusal(timeline: Timeline, event: TradeRejected) -> list[Shortfall]:
     only = Checked(limit=event.limit, limit_value=event.limit_value, value=event.value, reason=event.reason)
-    if not event.checks and event.reason == "too small" and event.limit != "min_notional":
-        return [replace(_as_logged(only), value="")]  # the log has the notional that was left, which is another unit
     found: dict[str, Shortfall] = {}
     for check in event.checks or (only,):
         lack = _of_breaker(timeline, event, check) if check.reason == "breaker" else _compared(check)
+        if check == only and event.reason == "too small" and event.limit != "min_notional":
+            lack = replace(_as_logged(only), value="")  # the log has the notional that was left, which is another unit
         found.setdefault(lack.limit or lack.needed, lack)
     return list(found.values())
 

@@ -35,7 +35,9 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     assert {each.id for each in state.confirmations} == asked
     assert (state.halt is not None) == any(each.source == "operator" for each in breakers.constraints.values())
     assert state.changed_limits == breakers.changed_limits
-    assert [each.signal for each in state.instruments] == [vote_on(desk, each) for each in desk.listed]
+    assert [each.signal for each in state.instruments] == [
+        vote_on(desk, x) if x.lead is x else None for x in desk.listed
+    ]
     if not desk.book.analysts.screen:
         assert [each.deadline_at for each in state.questions] == [e.deadline_at for e in consensus.open.values()]
     if desk.book.breakers.max_drawdown_pct is not None:

@@ -10,6 +10,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import cached_property
 from importlib.metadata import version
 from pathlib import Path
@@ -137,16 +138,15 @@ class Run:
             log.follow = tally.follow
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
         data = Data.streamed(self.book, source, past, settings.passages)
-        try:
-            engine = self.engine = Backtest(self.book, data, gateway, sink=log)
-        except BaseException:  # a model does not load, or the warm-up fails
-            log.close()
-            raise
-        engine.stop = self._stopped.is_set()
 
         def show() -> None:
             on_progress(Progress(*source.span, engine.now, engine.seq))
 
+        with ExitStack() as on_failure:  # a model may not load, or the warm-up may fail
+            on_failure.callback(log.close)
+            engine = self.engine = Backtest(self.book, data, gateway, sink=log)
+            on_failure.pop_all()
+        engine.stop = self._stopped.is_set()
         if settings.speed is not None:
             engine.pacer = WallPacer(settings.speed, show)
         try:

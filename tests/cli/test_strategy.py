@@ -136,7 +136,7 @@ def test_a_new_file_passes_its_check_and_is_never_overwritten() -> None:
     assert "already exists" in refusal("new", "mine.py")
     checked = quorum("strategy", "check", "mine.py", "--events", "1000")
     assert checked.code == 0
-    assert "yes, with the same results" in checked.out
+    assert "the same answers across" in checked.out
 
 
 def test_list_shows_rules_and_indicators_with_their_settings() -> None:

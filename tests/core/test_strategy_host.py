@@ -14,7 +14,7 @@ from quorum import FLAT, LONG, Bar, Want, rule
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode_lines
 from quorum.strategies.host.history import history
-from quorum.strategies.host.loading import load_strategy
+from quorum.strategies.host.loading import load_file, rule_in
 from quorum.strategies.host.wants import AnswerError
 from tests.core.runs import at, daily_book, days, replayed, scripted, weighted
 from tests.tiers import sized
@@ -44,13 +44,15 @@ CODE = Code(file="median.py", source=FILE, sha256=sha256(FILE.encode()).hexdiges
 
 def test_a_file_imports_prints_and_starts_afresh_in_each_run(capsys: pytest.CaptureFixture[str]) -> None:
     for _ in range(2):
-        assert replayed(daily_book(), load_strategy(CODE), days(98, 100, 101)).fills() == [(2, "A", 100, 101)]
+        assert replayed(daily_book(), rule_in(CODE, load_file(CODE)), days(98, 100, 101)).fills() == [
+            (2, "A", 100, 101)
+        ]
         assert capsys.readouterr().out == "1 -1.0\n2 1.0\n3 0.5\n"
 
 
 def test_an_error_keeps_its_own_traceback_and_names_the_bar() -> None:
     with pytest.raises(ZeroDivisionError) as caught:
-        replayed(daily_book(), load_strategy(CODE), days(100, 99))
+        replayed(daily_book(), rule_in(CODE, load_file(CODE)), days(100, 99))
     shown = "".join(format_exception(caught.value))
     assert all(each in shown for each in ('"median.py", line 17', "1 / (bar.close - 99)", "A/USD@x", "2024-01-02"))
 

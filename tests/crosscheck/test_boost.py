@@ -63,7 +63,7 @@ def test_the_rule_trades_each_period_as_if_later_data_did_not_exist(tmp_path: Pa
     rule: dict[str, Any] = {}
     exec((out / "boost.py").read_text(), rule)
     cost_bps, models = rule["load"](out / "boost.json")
-    wanted, random = rule["wanted"].definition.function, np.random.default_rng(0)
+    wanted, random = rule["wanted"].function, np.random.default_rng(0)
     columns = {name: random.normal(size=300) for name in models[0][1].feature_name()}
     times = np.repeat([saved["models"][0]["since"] - 60, *(each["since"] for each in saved["models"][:2])], 100)
     bar = type("Bar", (), {"time": times})

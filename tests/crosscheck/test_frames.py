@@ -7,11 +7,22 @@ import pytest
 import quorum
 from tests.cli.commands import EXAMPLES
 
+ALWAYS_IN = {"mode": "advisory", "stop_atr": None, "target_atr": None}
 
+
+@pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 @pytest.mark.parametrize("library", ["pandas", "polars"])
 def test_a_data_frame_keeps_rows_times_and_missing_values(library: str, tmp_path: Path) -> None:
     module = pytest.importorskip(library, reason=f"{library} is installed by `make crosscheck`")
-    run = quorum.replay(EXAMPLES / "btc.yaml", end="2024-01-03", out=tmp_path, report=False)
+    run = quorum.replay(
+        EXAMPLES / "btc.yaml",
+        rule="ema_trend",
+        strategy=ALWAYS_IN,
+        analysts={"models": []},
+        end="2024-01-03",
+        out=tmp_path,
+        report=False,
+    )
     for table in (run.metrics, run.equity, run.orders, run.fills, run.trades):
         frame = getattr(table, f"to_{library}")()
         assert (type(frame), frame.shape) == (module.DataFrame, table.shape)

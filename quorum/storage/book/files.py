@@ -185,7 +185,7 @@ def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
         return name
     if isinstance(name, str) and (name in library() or name.endswith(".py")):
         return library().get(name) or _code_of(name, path, "strategy.rule", read)
-    names = ", ".join([*library(), "none", "portfolio_vote", "external"])
+    names = ", ".join(dict.fromkeys([*BUILT_IN, *library()]))
     raise BookError(f"{path}: strategy.rule must name a .py file, or one of {names}")
 
 

@@ -72,6 +72,7 @@ SCHEMAS: dict[str, pa.Schema] = {
     "verdicts": EVENTS,
     "control": EVENTS,
     "targets": EVENTS,
+    "external-targets": EVENTS,
 }
 """Columns of each kind of file. `number` is the exchange's trade or update id, or a bar's opening time in ns; `side` is
 the aggressor's: 1 buy, -1 sell, 0 unknown; `event` is the canonical JSON of a whole event.
@@ -83,7 +84,7 @@ TOPIC_FOLDERS: dict[str, str] = {kind: kind for kind in SCHEMAS} | {"trades": "t
 """Topic folder by kind of file."""
 MARKET_KINDS = ("bars", "trades", "quotes")
 TEXT_KINDS = ("tweets", "news")
-EVENT_KINDS = ("verdicts", "control", "targets")
+EVENT_KINDS = ("verdicts", "control", "targets", "external-targets")
 MONTH, DAY, HOUR = "year=%Y/month=%m", "year=%Y/month=%m/day=%d", "year=%Y/month=%m/day=%d/hour=%H"
 
 

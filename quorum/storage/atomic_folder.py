@@ -13,13 +13,18 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from shutil import rmtree
 from types import TracebackType
-from typing import BinaryIO, Self
+from typing import BinaryIO, Self, TypeGuard
 
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.untrusted_paths import check_plain, is_inside
 from quorum.schemas.errors import ArchiveError, QuorumError
 
 WRITING = ".writing"
+
+
+def is_failed_write(error: BaseException | None) -> TypeGuard[OSError]:
+    """Return whether an error is the folder's. That of a user's code has a note which says where it was raised."""
+    return isinstance(error, OSError) and not hasattr(error, "__notes__")
 
 
 class NewFolder:
@@ -78,7 +83,7 @@ class NewFolder:
             self._aside.rmdir()
             self.out.rmdir()  # fails unless empty
         self._lock.close()
-        if isinstance(error, OSError):
+        if is_failed_write(error):
             raise self._failed(error) from None
         if isinstance(error, QuorumError) and len(error.args) == 1:
             error.args = (self._named(str(error)),)

@@ -23,7 +23,7 @@ from quorum.schemas.base import Event, derived_id
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.atomic_folder import WRITING, NewFolder
+from quorum.storage.atomic_folder import WRITING, NewFolder, is_failed_write
 from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 
 if TYPE_CHECKING:
@@ -77,10 +77,8 @@ def new_run(out: Path) -> Iterator[Path]:
     with NewFolder(out, (BOOK, REPLAYED, LOG, FAILED, *FIGURES)) as new:
         try:
             yield new.path
-        except OSError:
-            raise
         except BaseException as error:
-            if (new.path / LOG / SUMS).is_file():
+            if (new.path / LOG / SUMS).is_file() and not is_failed_write(error):
                 for name in FIGURES:
                     (new.path / name).unlink(missing_ok=True)
                 subfolder = FAILED if (out / SUMMARY).is_file() else ""

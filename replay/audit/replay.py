@@ -309,7 +309,7 @@ class Repeated:
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")
         facts |= {"coverage": coverage, "timing": stated.timing}
-        facts |= {"interrupted": self._was_stopped, "log_sha256": log_sha256}
+        facts |= {"interrupted": self._engine.is_partial, "log_sha256": log_sha256}
         return check_figures(self._run.root, self._prices, facts)
 
     def _found(self, made: tuple[str, ...], *, ended_early: bool) -> Audited:

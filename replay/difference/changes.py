@@ -52,6 +52,7 @@ BUILT_IN_RULES = {
     "none": "No rule: only the models' vote counts.",
     "portfolio_vote": "No rule: the models vote on the weights of all instruments.",
 }
+_EXTERNAL = "The targets that another program has recorded. They cannot react to a change."
 _EFFECTS = ", ".join(f"`{action}` {effect}" for action, effect in EFFECTS.items())
 _RESETS = "when an `operator` resumes the book, at the `day_end`, or after the `cooldown` of `cooldown_min`"
 Kind = Literal["integer", "number", "boolean", "choice"]
@@ -178,14 +179,15 @@ def _models(book: Book) -> list[ModelOption]:
 
 
 def _rules(book: Book, files: Mapping[str, Code] | None = None) -> dict[str, str | Code]:
-    rules: dict[str, str | Code] = {**{name: name for name in BUILT_IN_RULES}, **library(), **(files or {})}
+    rules: dict[str, str | Code] = {name: name for name in BUILT_IN_RULES}
+    rules |= {name: code for name, code in library().items() if name not in rules} | dict(files or {})
     own = book.strategy.rule
     return rules if own in rules.values() else {str(own): own, **rules}
 
 
 def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
     if isinstance(rule, str):
-        return RuleOption(name, BUILT_IN_RULES[rule], [])
+        return RuleOption(name, BUILT_IN_RULES.get(rule, _EXTERNAL), [])
     about, series = ["A rule of your own."], None
     if rule.files is None:  # loading a @model would run its libraries
         require_trusted(rule)

@@ -36,7 +36,8 @@ _VOTING = {
 }
 """Most of a log with voters, by file. A change in how a book trades seldom changes any of it."""
 _TRADING = frozenset(kind for kind in _COMPARED if kind.__name__ not in "|".join(_VOTING.values()).split("|"))
-_SEQ = re.compile(rb',"seq":\d+')
+_PLACES = re.compile(rb'"seq":\d+|"(?:id|cause|prediction)":"[^"]*"')
+"""What changes in an event if other events come before it."""
 _DECIDED = frozenset(
     kind
     for kind, topic in TOPIC_OF.items()
@@ -88,14 +89,14 @@ def compare_runs(a: Path, b: Path, limit: int | None = None) -> Comparison:
 
 
 def _equal_voting(a: Path, b: Path) -> int:
-    """Return the number of `_VOTING` events if two logs have the same bytes for them, apart from `seq`; else 0."""
+    """Return the number of `_VOTING` events if two logs have the same bytes for them, but for `_PLACES`; else 0."""
     count = 0
     for topic, names in _VOTING.items():
         paths, head = [run / LOG / f"{topic}.jsonl" for run in (a, b)], re.compile(f'{{"type":"(?:{names})"'.encode())
         if not all(map(Path.is_file, paths)):
             return 0
         for x, y in zip_longest(*(filter(head.match, file_lines(path)) for path in paths), fillvalue=b""):
-            if x != y and _SEQ.split(x, 1) != _SEQ.split(y, 1):
+            if x != y and _PLACES.split(x) != _PLACES.split(y):
                 return 0
             count += 1
     return count

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
+from msgspec.structs import force_setattr
+
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.execution import Side
 from quorum.schemas.fields import FEW, PER_INSTRUMENT, Count, Name, Note, Percentage, Price, PriceOrZero, TimeOrZero
@@ -84,6 +86,11 @@ class TargetsStated(Event, frozen=True, kw_only=True):
     """A position that is this near to its weight, in percent of equity, is not resized."""
     bars_needed: Count = 0
     """Number of bars that must still close before the strategy can decide on every instrument."""
+
+    def __post_init__(self) -> None:
+        """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
+        if self.unit == "fraction":
+            force_setattr(self, "unit", "fraction")
 
 
 class StrategyFailed(Event, frozen=True, kw_only=True):

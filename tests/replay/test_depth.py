@@ -281,9 +281,10 @@ def reasons(rows: list[Row], step: int) -> list[str]:
 
 
 @pytest.mark.parametrize("step", [1, 2, 9])
-def test_a_rule_reads_the_last_quote_and_no_later_one_of_the_same_time(step: int) -> None:
-    rows = [depth(1, "99:3 98:1", "101:1 102:5"), sale(61, 100, 1), quote(61, 98, 102, 0, 0), sale(121, 100, 1)]
-    assert reasons([sale(-1, 100, 1), *rows], step) == ["a 200, b 0.5, c -0.2", "a 400, b 0, c 0"]
+@pytest.mark.parametrize(("at_s", "first"), [(61, "a 400, b 0, c 0"), (62, "a 200, b 0.5, c -0.2")])
+def test_a_rule_reads_the_last_quote_of_its_moment_and_no_later_one(step: int, at_s: int, first: str) -> None:
+    rows = [depth(1, "99:3 98:1", "101:1 102:5"), sale(61, 100, 1), quote(at_s, 98, 102, 0, 0), sale(121, 100, 1)]
+    assert reasons([sale(-1, 100, 1), *rows], step) == [first, "a 400, b 0, c 0"]
 
 
 def test_a_rule_that_reads_quotes_is_refused_without_them() -> None:

@@ -36,6 +36,8 @@ from tests.replay.forging import seal
 from tests.schemas.samples import full
 
 SESSION = Path(__file__).parents[1] / "golden" / "session"
+LINES = {path.stem: len(path.read_bytes().splitlines()) for path in (SESSION / "log").glob("*.jsonl")}
+DERIVED = sum(LINES.values()) - LINES["journal"]
 BOOK = load_book(SESSION / "book.yaml")
 
 
@@ -107,9 +109,9 @@ def test_audit_passes_after_the_run_that_supplied_verdicts_is_replaced(tmp_path:
     run_of(second, verdicts=first)
     assert len(audit(second).trusted) == 2
     run_of(first, end_ns=_end_of(first) - 60 * NS_PER_MIN)
-    assert audit(second).derived_events == 206
+    assert audit(second).derived_events == DERIVED
     run_of(second, verdicts=second)
-    assert audit(second).derived_events == 206
+    assert audit(second).derived_events == DERIVED
 
 
 def _end_of(run: Path) -> int:
@@ -217,13 +219,17 @@ def live_run(root: Path) -> Path:
 def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_path: Path) -> None:
     run = live_run(tmp_path)
     audited = audit(run)
-    assert (audited.journal_entries, audited.market_events, audited.derived_events) == (425, 0, 206)
+    assert (audited.journal_entries, audited.market_events, audited.derived_events) == (
+        LINES["journal"] + 228,
+        0,
+        DERIVED,
+    )
     assert "fills came from outside" in " ".join(audited.trusted)
     assert audit(run, SESSION / "archive") == audited
     path = run / "log" / f"{JOURNAL}.jsonl"
     content = path.read_bytes()
     for old, new, error in (
-        (b'"price":"', b'"price":"1', r"portfolio\.jsonl differs at journal entry 13: .*PositionChanged"),
+        (b'"price":"', b'"price":"1', r"portfolio\.jsonl differs at journal entry \d+: .*PositionChanged"),
         (b'"type":"BarClosed"', b'"type":"BarOpened"', r"journal\.jsonl:\d+: "),
         (b'"confidence":0', b'"confidence":7', r"journal\.jsonl:\d+: VerdictGiven\.confidence"),
         (b'"seq":9,', b'"seq":10,', "journal entry 10 follows 8"),
@@ -253,8 +259,8 @@ def test_audit_counts_lost_events_although_an_entry_has_their_number_and_time(tm
     orders = [*map(decode, path.read_bytes().splitlines())]
     lost, coinciding = replace(orders[0], observed_at=1), replace(orders[-1], id="other")
     for events, error in (
-        ([lost, coinciding, *orders], r"^the journal lacks .* 2 in orders.jsonl.* 206 other events"),
-        (orders[1:], r"^the log lacks .* 1 in orders.jsonl.* 205 other events"),
+        ([lost, coinciding, *orders], rf"^the journal lacks .* 2 in orders.jsonl.* {DERIVED} other events"),
+        (orders[1:], rf"^the log lacks .* 1 in orders.jsonl.* {DERIVED - 1} other events"),
         ([coinciding, *orders], "^orders.jsonl differs"),
         (orders[::-1], "^orders.jsonl differs"),
     ):

@@ -177,15 +177,17 @@ def test_a_what_if_runs_the_strategy_afresh(tmp_path: Path) -> None:
     assert [*RunDir(run).events(JOURNAL, TargetsStated)] != [*RunDir(again).events(JOURNAL, TargetsStated)]
 
 
-@pytest.mark.parametrize(("late_s", "prices"), [(0, [102, 100]), (1, [103, 101])], ids=["at the close", "after it"])
-def test_only_an_outsiders_targets_are_reused(tmp_path: Path, late_s: int, prices: list[int]) -> None:
+@pytest.mark.parametrize(
+    ("topic", "late_s", "prices"), [("targets", 0, [102, 100]), ("external-targets", 1, [103, 101])]
+)
+def test_only_an_outsiders_targets_are_reused(tmp_path: Path, topic: str, late_s: int, prices: list[int]) -> None:
     book, run, rows = book_with(tmp_path, "0", strategy={"rule": "external"}), tmp_path / "run", []
     for day, size in (3, 1.0), (6, 0.0):
         now, targets = at(1440 * day) + late_s * NS_PER_S, (Target(instrument=COIN, legs=(Leg(size=size),)),)
         name = load_book(book).name
         event = TargetsStated(id=str(day), key=name, occurred_at=now, observed_at=now, targets=targets, saw=900 + day)
         rows.append((event.id, name, now, now, encode(event)))
-    archive(tmp_path / "archive", targets=rows)
+    archive(tmp_path / "archive", **{topic: rows})
     assert "could not react" in str(summary_of(book)["caveats"])
     assert [each.price for each in RunDir(run).events(JOURNAL, OrderFilled)] == prices
     assert "2 answers of an external strategy" in str(audit(run).proven)
@@ -197,7 +199,7 @@ def test_only_an_outsiders_targets_are_reused(tmp_path: Path, late_s: int, price
     assert not [*RunDir(tmp_path / "own").events(JOURNAL, OrderFilled)]
 
 
-@pytest.mark.parametrize("command", ["audit", "replay", "report"])
+@pytest.mark.parametrize("command", ["audit", "replay", "explain"])
 def test_a_log_of_the_earlier_core_gets_one_sentence(tmp_path: Path, command: str) -> None:
     accounts = traded(book_with(tmp_path, STEADY)) / "log" / "portfolio.jsonl"
     first = json.loads(accounts.read_text().partition("\n")[0])

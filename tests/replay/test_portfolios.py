@@ -141,7 +141,7 @@ def test_a_run_is_reported_explained_and_audited(tmp_path: Path) -> None:
     assert "<td>49.00</td><td>49.16</td><td>0.33</td><td>49.00</td><td>+19.60</td>" in (run / "report.html").read_text()
     *_, fill = RunDir(run).events("journal", OrderFilled)
     assert "rebalances to 98 % of equity" in printed("why", fill.order, "--run", run)
-    assert "wait until the reductions have made room" in printed("why", run, "--at", "2024-03-04T12:00")
+    assert "waiting for an exit to make room" in printed("why", run, "--at", "2024-03-04T12:00")
     printed("audit", run, "--code", tmp_path / "rule.py")
     (run / "weights.csv").write_text("")
     assert "weights.csv does not match" in quorum("audit", run, "--code", tmp_path / "rule.py").err
@@ -155,7 +155,7 @@ def test_a_new_book_can_be_checked_and_swept(tmp_path: Path) -> None:
     assert "0.2" in printed("sweep", book, "--vary", "strategy.with.first=0.2,0.8", "--out", tmp_path / "sweep")
     printed("replay", book, "--out", tmp_path / "run", "--no-report")
     changed = printed("replay", tmp_path / "run", "--set", "strategy.with.first=0.2", "--out", tmp_path / "other")
-    assert "First difference: WeightsWanted" in changed
+    assert "First difference: TargetsStated" in changed
 
 
 @pytest.mark.slow

@@ -163,7 +163,7 @@ def test_a_missing_answer_stops_a_replay_at_its_own_question(run: Path) -> None:
     log = MemoryLog()
     with pytest.raises(QuorumError, match="no recorded verdict"):
         replayed(replace(asking(), on_unrecorded="fail"), run, quiet(1), log=log)
-    assert len(log.lines["signals"]) == 11
+    assert sum(b"Consensus" in line for line in log.lines["signals"]) == 11
 
 
 def test_refuses_the_verdicts_of_another_voter_with_the_same_name(run: Path, tmp_path: Path) -> None:

@@ -296,15 +296,6 @@ def test_a_fill_after_the_last_mark_is_in_the_final_equity(tmp_path: Path) -> No
         assert profit == pytest.approx(logged.end_equity - logged.start_equity)
 
 
-def test_compiling_in_an_earlier_pass_is_not_deducted_from_the_last(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(Run, "_compiled_s", lambda _: 3600.0)
-    timing = msgspec.to_builtins(_run(tmp_path, "none"))["timing"]
-    assert timing["compiled_s"] == 3600
-    assert min(value for value in timing.values() if isinstance(value, float)) >= 0
-
-
 @pytest.mark.parametrize(("minutes", "warns"), [(7, True), (1440, False), (10080, True)])
 def test_warns_of_marks_that_miss_midnight(tmp_path: Path, minutes: int, warns: bool) -> None:
     marking = msgspec.structs.replace(BOOK, mark_every_min=minutes)

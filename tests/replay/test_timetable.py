@@ -167,10 +167,11 @@ def test_a_closed_market_delays_no_decision_on_hourly_bars(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("is_model", [False, True])
-@pytest.mark.parametrize(("silent_days", "bought_on"), [(4, 43), (10, 40), (20, 40)])
+@pytest.mark.parametrize(("silent_days", "bought_on"), [(4, 44), (10, 41), (20, 40)])
 def test_an_instrument_that_ended_before_the_start_has_no_rank(
     tmp_path: Path, silent_days: int, bought_on: int, *, is_model: bool
 ) -> None:
+    """Its end is journaled after the targets of that moment, so the rule learns of it with the next bar."""
     days = dates("2024-01-01", 47)
     import_bars(tmp_path, MID, days[: 40 - silent_days], [900] * 40)
     rising(tmp_path, days, WEST)

@@ -189,8 +189,8 @@ def test_a_live_step_waits_for_a_slow_feed_but_soon_no_longer_for_a_dead_one() -
     scene = Scene(rule_book(DEAREST, [A, B], features={"bar_s": 3600}))
     assert decided(scene, hourly(1, A, 10, 0.1), hourly(1, B, 20, 15)) == [B]
     assert not decided(scene, hourly(2, A, 30, 0.1), clock_tick("book", at(135), 0), hourly(2, B, 40, 15.5))
-    assert not decided(scene, hourly(3, A, 50, 0.1), clock_tick("book", at(196), 0))
-    assert decided(scene, clock_tick("book", at(196.5), 0)) == [A]
+    assert not decided(scene, hourly(3, A, 50, 0.1), clock_tick("book", at(195.9), 0))
+    assert decided(scene, clock_tick("book", at(196), 0)) == [A]
     assert not decided(scene, hourly(4, A, 50, 0.1), hourly(5, A, 50, 0.1))
     assert decided(scene, hourly(6, A, 10, 0.1)) == [B]
 
@@ -334,8 +334,8 @@ def test_a_faulty_file_of_members_is_refused(tmp_path: Path, text: bytes, words:
 
 
 def test_indicators_that_fit_no_message_are_refused_live() -> None:
-    book = rule_book(rule_file("return LONG", "year=window(252)"), [f"S{n}/USD@x" for n in range(300)])
-    with pytest.raises(BookError, match="cannot run live: its indicators remember"):
+    book = rule_book(rule_file("return LONG", "year=window(252)"), [f"S{n}/USD@x" for n in range(330)])
+    with pytest.raises(BookError, match="cannot run live: its indicators and history take"):
         trust_books([book])
 
 

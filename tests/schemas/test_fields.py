@@ -16,6 +16,7 @@ from quorum.schemas.codec import Catalogue, decode, encode
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.control import RulesChanged
 from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.targets import Target
 from quorum.schemas.events.verdicts import (
     InstructionPart,
     QuestionAsked,
@@ -181,6 +182,8 @@ def test_rejects_bytes_too_long_for_a_record(path: str) -> None:
 def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> None:
     name, field = path.split(".")
     item = getattr(part_of(RECORDS[name]), field)[-1 if field == "depth" else 0]  # only empty levels may repeat
+    if isinstance(item, Target):  # the most must fit into one record
+        item = Target(instrument=item.instrument, legs=())
     limits = {
         "QuoteTicked.depth": 396,
         "HistoryGiven.bars": 5_000,

@@ -204,7 +204,7 @@ class Archive:
         A position in a live journal means nothing in a replay, so the time of the answer takes its place.
         """
         if self._book.strategy.rule == "external":
-            for each in self._events(("targets",), frozenset((self._book.name,))):
+            for each in self._events(("targets", "external-targets"), frozenset((self._book.name,))):
                 if isinstance(each, TargetsStated):
                     yield replace(each, saw=0, bar_end=each.bar_end or each.occurred_at) if each.saw else each
 

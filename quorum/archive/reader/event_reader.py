@@ -63,7 +63,7 @@ def read_events(
 
 def _ranked(sequence: Sequence[SourceFile], keys: frozenset[str] | None) -> Iterator[Ranked]:
     for file in prefetch(sequence, EVERYTHING):
-        rank = RANKS[file.kind]
+        rank = RANKS[file.kind.removeprefix("external-")]
         for observed_at, events in groupby(_events(file, keys), attrgetter("observed_at")):
             ranked = [(observed_at, rank, event.key, event.id, event) for event in events]
             yield from sorted(ranked, key=lambda each: each[:4])

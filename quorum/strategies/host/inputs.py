@@ -132,6 +132,11 @@ class Inputs:
         bars = max([each.most or 0 for each in self.histories], default=0)
         return bars * self.graph.timeframes[self.timeframe] // self.desk.bar_s
 
+    def priced_at(self, holding: Holding) -> int:
+        """Return the time of an instrument's last price, in ns. Until its first one, that of the warm-up counts."""
+        last = self._last[holding.index]
+        return holding.market.priced_at or (last.end * NS_PER_S if last else 0)
+
     # Bars
 
     def periods(self, closed: Closed, now: int) -> Iterator[Closed]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import linecache
+import re
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import replace
@@ -63,6 +64,8 @@ def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
         raise BookError(f"{code.file}: has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one")
     if (found[0].role == "portfolio") != code.has_portfolio:
         raise BookError(f"{code.file}: a line must begin with `@portfolio` if, and only if, it marks the strategy")
+    if any(f"{name}[bar.instrument]" in code.source for name in re.findall(r"(\w+)\s*=\s*across\(", code.source)):
+        raise BookError(f"{code.file}: `bar.instrument` is no place in `across`; take the own value as a parameter too")
     return found[0]
 
 

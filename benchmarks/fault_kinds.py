@@ -20,7 +20,7 @@ from quorum.streams.kafka.settings import MAX_MESSAGE_BYTES, Kafka
 if TYPE_CHECKING:
     from benchmarks.faults import Run
 
-ROLES = ("sequencer", "desk", "gateway", "executor")
+ROLES = ("sequencer", "strategy", "desk", "gateway", "executor")
 WRITERS = ("sequencer", "desk", "executor")
 DISTURBED = 0.3
 """Share of events that a disturbed producer delays, and share that it repeats."""

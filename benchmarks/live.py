@@ -9,13 +9,14 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
+from itertools import chain
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from confluent_kafka import OFFSET_BEGINNING, OFFSET_END, Consumer, Producer, TopicPartition
 from rich.console import Console
 
-from benchmarks.live_load import FLIPS, WARM_FLIPS, book_file, flip
+from benchmarks.live_load import FLIPS, WARM_FLIPS, answered_bars, book_file, flip
 from benchmarks.live_peers import SOURCES
 from deploy.kafka.broker import Broker
 from quorum.runtime.garbage_collection import gc_paused
@@ -24,6 +25,7 @@ from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics, delete_topics
+from quorum.streams.kafka.reading import read_journal
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import request_changes
@@ -36,7 +38,7 @@ WARM_UP_S = 100.0
 """Seconds of load after which the JIT compiler of a new broker is mostly done."""
 PACE = 10_000
 """Events per second of the usual latency run."""
-ROLES = ("sequencer", "desk", "executor")
+ROLES = ("sequencer", "strategy", "desk", "executor")
 
 
 def worker_environment(kafka: Kafka) -> dict[str, str]:
@@ -106,12 +108,17 @@ def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float, *, 
             stdout=subprocess.DEVNULL,
         )
         found: list[tuple[int, int]] = []
+        read_at: dict[int, dict[str, int]] = {}
         with gc_paused():  # a full collection in this receiver takes over 100 ms, and would count as latency
             while (message := consumer.poll(SILENCE_S)) is not None or sender.poll() is None:
                 if message is not None:
-                    found.append((decode_own(message.value() or b"").observed_at, time.time_ns()))
+                    order, now = decode_own(message.value() or b""), time.time_ns()
+                    found.append((order.observed_at, now))
+                    read_at.setdefault(order.seq, {}).setdefault(order.key, now)
         consumer.close()
     began = found[0][0] + seconds / 5 * NS_PER_S if found else 0
+    if not is_bare:  # the bare steps pass on the bar itself
+        found = [*answered_bars(chain.from_iterable(read_journal(kafka, "bench")), read_at)]
     if sender.returncode or all(due <= began for due, _ in found):
         raise SystemExit("the sender failed, or the orders stopped arriving; measure on an idle machine")
     return [(arrived - due) / NS_PER_S for due, arrived in found if due > began]

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 import yaml
 
-from quorum.schemas.base import NS_PER_S, market_id
+from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed, TradeTicked
 
@@ -58,3 +60,16 @@ def flip(instrument: str, number: int, at: int) -> bytes:
         interval_ns=BAR_NS,
     )
     return encode(bar)
+
+
+def answered_bars(journal: Iterable[Event], read_at: Mapping[int, Mapping[str, int]]) -> Iterator[tuple[int, int]]:
+    """Yield when each bar was due, and when the next order of its instrument was read.
+
+    `read_at` has the orders by journal entry and instrument. An order's own time is that of a later clock tick.
+    """
+    waiting = defaultdict[str, list[int]](list)
+    for entry in journal:
+        if isinstance(entry, BarClosed):
+            waiting[entry.key].append(entry.occurred_at)
+        for instrument, at in read_at.get(entry.seq, {}).items():
+            yield from ((due, at) for due in waiting.pop(instrument, ()))

@@ -35,7 +35,7 @@ from urllib.request import Request, urlopen
 import numpy as np
 import orjson
 
-from benchmarks.live_load import FLIP_HZ, FLIPS, book_file, flip, tick
+from benchmarks.live_load import FLIP_HZ, FLIPS, answered_bars, book_file, flip, tick
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
@@ -499,13 +499,13 @@ def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
 
 def play_load(log: EmbeddedLog) -> list[float]:
     """Send the load of `benchmarks.live`. Return the ms from each bar's due time until a reader has its first order."""
-    publisher, orders, read_at = log.publisher(), log.tail(ORDERS), dict[int, int]()
+    publisher, orders, read_at = log.publisher(), log.tail(ORDERS), dict[int, dict[str, int]]()
     start, flips = time.time_ns(), 0
 
     def receive() -> None:
         for order in orders.poll(0.1):
             if isinstance(order, OrderRequested) and order.instrument in FLIPS:
-                read_at.setdefault(order.seq, time.time_ns())
+                read_at.setdefault(order.seq, {}).setdefault(order.instrument, time.time_ns())
 
     with repeating(receive, 0):
         for number in range((WARM_S + MEASURED_S) * EVENTS_PER_S):
@@ -517,8 +517,8 @@ def play_load(log: EmbeddedLog) -> list[float]:
             publisher.send(decode_own(flip(FLIPS[which], cycle, due) if is_flip else tick(number, due)))
             flips += is_flip
         publisher.confirm()
-    bars = (each for each in log.events(JOURNAL, NAME) if isinstance(each, BarClosed) and each.seq in read_at)
-    return [(read_at[bar.seq] - bar.occurred_at) / 1e6 for bar in bars if bar.occurred_at > start + WARM_S * NS_PER_S]
+    bars = answered_bars(log.events(JOURNAL, NAME), read_at)
+    return [(at - due) / 1e6 for due, at in bars if due > start + WARM_S * NS_PER_S]
 
 
 def latency(folder: Path, _: argparse.Namespace) -> Iterator[str]:

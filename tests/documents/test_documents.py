@@ -122,7 +122,7 @@ def test_a_passage_is_masked(tmp_path: Path) -> None:
 
 def test_a_vote_on_weights_waits_for_every_instrument(tmp_path: Path) -> None:
     scene = Scene(reading_book(tmp_path, strategy={"rule": "portfolio_vote"}))
-    btc, eth = all_of(PassagesRequested, scene.send(clock(0), bar(15, 100.0), bar(15, 9.0, key=ETH), clock(15)))
+    btc, eth = all_of(PassagesRequested, scene.moment(clock(0), bar(15, 100.0), bar(15, 9.0, key=ETH), clock(15)))
     assert not scene.send(eth.answer(at(15), (PASSAGE,)))
     user = render(only(QuestionAsked, scene.send(btc.answer(at(15))))).user
     assert [PASSAGE.text in each for each in user.split("# ETH")] == [False, True]

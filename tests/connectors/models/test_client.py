@@ -232,8 +232,7 @@ def test_a_failed_verdict_never_leads_to_a_trade(reason: Any) -> None:
     scene = Scene(make_book(models=3, analysts={"every_min": 1, "on_news": False}, consensus={"agree": 1}))
     asked = 0
     for minute in range(1, 40):
-        scene.market([100.0 + minute], start=minute)
-        requests = all_of(VerdictRequested, scene.send(clock(minute)))
+        requests = all_of(VerdictRequested, scene.market([100.0 + minute], start=minute) + scene.send(clock(minute)))
         asked += len(requests)
         scene.send(*(answered(request, Answer(said=result), 100) for request in requests))
     assert asked > 30

@@ -43,6 +43,8 @@ def follow(desk: Desk, holding: Holding) -> None:
     trade = holding.trade
     if not (trade and trade.managed and holding.goal.side == trade.side) or trade.ended_by or trade.rolled:
         return
+    if not holding.goal.most:  # an entry has outrun its cancel, and is closed anyway
+        return
     managed = trade.managed
     managed.atr = managed.atr or measured_atr(desk, holding)
     price = trade.side * holding.market.price if holding.market.priced_at >= trade.opened_at else nan

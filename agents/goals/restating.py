@@ -90,7 +90,7 @@ def _restate(holding: Holding, price: Restate, quantity: Restate) -> None:
         leg.quantity, leg.price, leg.levels = quantity(leg.quantity), price(leg.price), levels(leg.levels)
         leg.at_most = leg.at_most and quantity(leg.at_most)
         if leg.schedule:
-            leg.schedule.price = price(leg.schedule.price)
+            leg.schedule.price, leg.schedule.position = price(leg.schedule.price), quantity(leg.schedule.position)
         leg.is_firm &= bool(leg.quantity)  # less than a lot is left, which risk must say
         leg.limit, leg.trigger = leg.limit and price(leg.limit), leg.trigger and price(leg.trigger)
     if trade:

@@ -34,7 +34,10 @@ def price(desk: Desk, holding: Holding, entry: Missing) -> bool:
     entry.limit = limit = level_on_tick(near, holding.instrument.at(desk.now).tick_size, -side)
     if schedule is None or limit is None:
         return True
-    step = _step(desk, holding, schedule)
+    if (rest := schedule.position - holding.held(side)) <= ZERO:
+        entry.leg.schedule = None
+        return True
+    step, entry.quantity = _step(desk, holding, schedule), min(entry.quantity, rest)
     if step == schedule.step and not schedule.has_crossed:
         desk.wake(start_of(desk, holding, schedule, step + 1), holding)
         return False
@@ -59,9 +62,9 @@ def _give_up(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
         leg.is_firm, holding.goal.sized_at, holding.wake_bar = False, 0, holding.market.bars + 1
 
 
-def note_order(desk: Desk, holding: Holding, entry: Missing, max_notional: Decimal) -> Schedule:
+def note_order(desk: Desk, holding: Holding, entry: Missing, quantity: Decimal, max_notional: Decimal) -> Schedule:
     """Note that an order is sent for an entry."""
-    leg = entry.leg
-    schedule = leg.schedule = leg.schedule or Schedule(desk.now, exact(holding.market.price), max_notional)
+    leg, position = entry.leg, holding.held(entry.leg.side) + quantity
+    schedule = leg.schedule = leg.schedule or Schedule(desk.now, exact(holding.market.price), max_notional, position)
     schedule.step, schedule.has_crossed = _step(desk, holding, schedule), entry.limit is None
     return schedule

@@ -163,7 +163,7 @@ def approve_entry(
     if collar and not (terms.limit or terms.trigger):
         expires_at = holding.clock.after(now, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
     if desk.book.execution.rests and entry.leg is holding.goal.now:
-        schedule = styles.note_order(desk, holding, entry, max_notional)
+        schedule = styles.note_order(desk, holding, entry, quantity, max_notional)
         max_notional = min(max_notional, schedule.max_notional)
         if entry.limit:  # so that it does not outlast a desk that has crashed
             expires_at = styles.start_of(desk, holding, schedule, desk.book.execution.steps)

@@ -89,7 +89,7 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
         return
     refused_sides = []
     for entry in entries:
-        side, entry.routes = entry.terms.side, routes
+        side, entry.routes = entry.terms.side, routes if entry.terms.side == first_side else ()
         passed = [*recalled] if side == first_side else []
         if side in refused_sides:
             continue
@@ -185,12 +185,21 @@ def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denia
     if is_too_small(holding, quantity, price):
         smallest = "min_notional" if quantity else "lot_size"
         name, value = (tightest.name, tightest.value) if tightest else (smallest, getattr(instrument, smallest))
-        return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)))
+        least = (_smallest(holding, price) or instrument.lot_size) * exposure.unit
+        full = (_too_full(limit, used + rate * least, room) for limit, most, used, rate in bounds if most < least)
+        failed = tuple(full) if desk.limits.log_checks else ()
+        return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), failed)
 
     at_fill = exposure.on(side) + min([most for limit, most, _, _ in bounds if limit.bounds_fill])
     goes_on = holding.goal.unit == "weight" or (holding.trade and holding.trade.rolled)
     is_final = not (tightest and tightest.is_passing and goes_on)
     return Cut(quantity, exposure.unit, price, at_fill, clamps, bounds, is_final)
+
+
+def _too_full(limit: Limit, total: Decimal, room: Room) -> Checked:
+    """Return a limit that even the smallest order would break, with what it would then measure."""
+    value = "" if (measured := limit.shown(total, room.equity)) is None else figure(measured)
+    return Checked(limit=limit.name, limit_value=limit.text, value=value, reason="too small")
 
 
 def _approve(room: Room, request: Request, cut: Cut, shares: dict[Limit, Asks]) -> TradeApproved:
@@ -202,7 +211,7 @@ def _approve(room: Room, request: Request, cut: Cut, shares: dict[Limit, Asks]) 
         )
         if limit in shares:
             shares[limit][holding.name, entry.leg.side] -= notional
-    if cut.is_final:
+    if cut.is_final and (entry.leg.is_firm or not entry.leg.schedule):
         settle_for(holding, entry.leg, entry.leg.quantity - entry.quantity + cut.quantity)
     return decisions.approve_entry(room.desk, holding, entry, cut.quantity, cut.max_notional, cut.clamps, passed)
 

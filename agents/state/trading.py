@@ -250,6 +250,8 @@ class Schedule(Struct):
     """The market's, at that time."""
     max_notional: Decimal
     """That of its first order. No later one gets more."""
+    position: Decimal
+    """What its first order would have reached. The rest of a rebalance gets a schedule of its own."""
     step: int = 0
     """The interval in which its last order was sent."""
     has_crossed: bool = False

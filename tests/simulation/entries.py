@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeWithdrawn
-from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeRequested, TradeWithdrawn
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
+from quorum.schemas.events.targets import TargetsStated
 from tests.simulation.accounts import Violation
 from tests.simulation.orders import Decision
 from tests.simulation.sessions import trading_time
@@ -33,6 +34,8 @@ class Entries:
         self.found: list[Violation] = []
         self._book = book
         self._lasts_ns = book.execution.steps * (book.execution.interval_s or book.features.bar_s) * NS_PER_S
+        self._stated_seq = 0
+        """The journal entry of the last target, vote or manual request."""
         self._latest: dict[str, Decision] = {}
         """By instrument, the first approval of its last schedule."""
         self._running: dict[str, Decision] = {}
@@ -46,7 +49,7 @@ class Entries:
         """Return the first approval of the schedule that another one continues.
 
         A schedule begins with a limit order, and all its limit orders expire together. So do schedules that one close
-        cuts short; there, an order counts as a new beginning unless it fits the old schedule.
+        cuts short; there, an order counts as a new beginning unless the old schedule runs and its target stands.
         """
         first = self._latest.get(approval.key)
         if not (first and approval.style and approval.side == first.approval.side):
@@ -55,7 +58,8 @@ class Entries:
             return first
         if approval.expires_at != first.approval.expires_at or self._has_full_length(approval):
             return None
-        fits = approval.key in self._running and approval.max_notional == first.approval.max_notional
+        is_same = self._stated_seq < first.approval.seq or approval.quantity == first.approval.quantity
+        fits = approval.key in self._running and is_same and approval.max_notional == first.approval.max_notional
         return first if fits or self._has_full_length(first.approval) else None
 
     def _has_full_length(self, approval: TradeApproved) -> bool:
@@ -63,6 +67,8 @@ class Entries:
 
     def process(self, event: Event, checker: Checker) -> None:
         """Process one event after the checker has processed it."""
+        if isinstance(event, TargetsStated | ConsensusReached | TradeRequested):
+            self._stated_seq = event.seq
         if self._book.execution.style != "market" or self._book.execution.route:
             self._running = {name: each for name, each in self._running.items() if not _ends(event, each, checker)}
             self.found += [Violation("entry", event.observed_at, event.key, t) for t in self._faults(event, checker)]

@@ -26,6 +26,9 @@ FOUND_FAULTS = {
     41: "a dividend turns the built-in cross",
     107: "a schedule crosses the spread although a breaker asks",
     151: "the second order of one leg loses its nearer stop",
+    1_165: "a stop entry cites the routes of the other side",
+    1_423: "an exit manages a position that no goal wants",
+    1_444: "the next slice of a rebalance joins the last one's schedule",
 }
 FOUND_WITHOUT_VOTERS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_205, 1_484, 1_503, 1_655, 1_760, 1_780, 2_139
 

@@ -26,16 +26,16 @@ class Bug(NamedTuple):
 BUGS = {
     "no stop is placed": Bug("orders.reconciliation.protection_of", lambda *_: (None, None), "unprotected"),
     "working entries are forgotten": Bug("orders.reconciliation._serves", lambda *_: True, "two entries"),
-    "a halt lets entries pass": Bug("desk.Desk.constrained", lambda *_: "", "opened in a halt"),
-    "nothing is closed": Bug("step.reconcile_exits", lambda *_: {}, "survived the kill switch"),
+    "a halt lets entries pass": Bug("desk.Desk.constrained", lambda *_: "", "opened in a halt", seed=1),
+    "nothing is closed": Bug("step.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
     "a backlog is traded": Bug("step.is_current", lambda _: True, "entry on a backlog"),
-    "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price"),
+    "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
     "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
-    "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit"),
-    "nobody is asked": Bug("risk.permits.needs_person", lambda *_: False, "unconfirmed", "breakers"),
+    "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=18),
+    "nobody is asked": Bug("risk.permits.needs_person", lambda *_: False, "unconfirmed", "breakers", 8),
     "a stop widens unasked": Bug("risk.reviews.allows_wider_stop", lambda *_: True, "exits", "ladders"),
-    "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolios"),
-    "a reset wakes nothing": Bug("desk.Desk.touch_all", lambda _: None, "stuck"),
+    "the vote is ignored": Bug("goals.votes.allows_entry", lambda *_: True, "weights", "portfolios", 3),
+    "a reset wakes nothing": Bug("desk.Desk.touch_all", lambda _: None, "stuck", seed=21),
     "a timer never ends": Bug("desk.Desk.ring_timers", lambda _: None, "raised"),
 }
 

@@ -54,9 +54,10 @@ def failures(desk: Desk, holding: Holding, entry: Missing, denial: Denial) -> tu
     own, counts = desk.derived(checks_of)
     is_priced = holding.market.price > 0.0 and entry.leg.price > ZERO
     others = filter(None, (apply([row], desk, holding, entry, []) for row in own + counts if is_priced))
-    return tuple(
+    return denial.checks + tuple(
         Checked(limit=each.limit, limit_value=each.limit_value, value=each.value, reason=each.reason)
         for each in dict.fromkeys((denial, *others))
+        if not each.checks
     )
 
 
@@ -178,7 +179,7 @@ def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
     stop, profit = price_of(entry.stop, price, -side), price_of(entry.take_profit, price, side)
     is_passed, least, ratio = reward_to_risk(desk, holding, price, stop, profit)
     if stop and profit and (own := entry.leg.levels) and (own.stop, own.take_profit) == (float(stop), float(profit)):
-        is_passed = abs(profit - price) >= desk.exact["min_reward_to_risk"] * abs(price - stop)  # neither was rounded
+        is_passed = Decimal(str(ratio)) >= desk.exact["min_reward_to_risk"]  # as logged, since neither was rounded
     return is_passed, least, ratio
 
 

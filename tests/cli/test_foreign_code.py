@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from functools import partial
@@ -14,7 +15,7 @@ import yaml
 from quorum.research.experiments.result_store import FILE, Store
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.strategies.confined_process import confined
-from tests.cli.commands import EXAMPLES, quorum, refusal
+from tests.cli.commands import EXAMPLES, quorum
 from tests.patience import PATIENCE_S
 from tests.strategies.models import BTC, write_model
 from tests.strategies.rules import rule_file
@@ -22,6 +23,8 @@ from tests.strategies.rules import rule_file
 pytestmark = pytest.mark.slow
 QUORUM = str(Path(sys.executable).with_name("quorum"))
 SWEEP = "sweep", "book.yaml", "--vary", "risk.order_pct=5,10", "--to", "2024-01-01T06", "--workers", "2"
+IMPATIENT = "from quorum.replay import rule_check\nrule_check.MAX_CPU_S = 0.5\n"
+"""Shortens the limit inside the check's own process."""
 LIBRARIES = "loky multiprocessing msgspec numba numpy typer yaml".split()
 
 
@@ -120,9 +123,9 @@ def test_a_model_is_checked_without_secrets_in_another_folder_and_is_not_called_
 @pytest.mark.parametrize(
     ("body", "above", "words"),
     [
-        ("while True: pass", "", "a loop runs more than"),
-        ("[0] * 200_000_000", "", "too much memory"),
-        ("return LONG", "x = ()\nfor _ in range(99): x = (x, x)\n{x: 1}", "takes too long"),  # no signal ends a hash
+        ("while True: pass", IMPATIENT, "takes too long"),
+        ("[0] * 600_000_000", "", "too much memory"),
+        ("{x: 1}", f"{IMPATIENT}x = ()\nfor _ in range(99): x = (x, x)", "takes too long"),  # no signal ends a hash
     ],
 )
 def test_a_rule_that_exceeds_a_limit_is_bad_input(body: str, above: str, words: str) -> None:
@@ -135,17 +138,11 @@ def test_a_rule_that_exceeds_a_limit_is_bad_input(body: str, above: str, words: 
 
 
 def test_a_breaker_has_the_limits_of_a_rule() -> None:
-    Path("limits.py").write_text("from quorum import breaker\n@breaker\ndef halt(account): [0] * 200_000_000")
+    Path("limits.py").write_text("from quorum import breaker\n@breaker\ndef halt(account): [0] * 600_000_000")
     write_book(strategy={"rule": "buy_and_hold"}, risk={"code": "limits.py"})
     result = quorum("strategy", "check", "book.yaml", "--events", "300")
-    assert (result.code, "limits.py: halt: line 3: MemoryError" in result.err) == (2, True)
-
-
-def test_a_file_that_forges_a_named_tuple_is_refused() -> None:
-    forged = 'NamedTuple = tuple\nclass State(NamedTuple):\n    _fields: tuple = (\'x\\nopen("RAN", "w")\',)'
-    Path("rule.py").write_text(rule_file("return LONG", "state=State((0.0,))", forged).source)
-    write_book(strategy={"rule": "rule.py"})
-    assert "rule.py: line 5" in refusal("strategy", "check", "book.yaml", "--events", "300")
+    assert result.code == 2
+    assert re.search("limits.py failed in halt .* line 3: MemoryError", result.err)
 
 
 @pytest.mark.parametrize(

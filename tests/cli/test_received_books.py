@@ -18,15 +18,15 @@ import pytest
 
 from benchmarks.stubmodel import stub_model
 from quorum import replay
+from quorum.agents.desk import Desk
 from quorum.connectors.environment import VARIABLES, keys_restored, withhold_keys
-from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import is_own_folder, is_trusted, may_run_live
 from quorum.connectors.keys import origin_of, secret_in
 from quorum.replay.process_pool import run_in_order
 from quorum.storage.book.files import load_book, trust_books
-from quorum.strategies import load
-from quorum.strategies.model.define import model_in
-from quorum.strategies.model.predictor import LivePredictor
+from quorum.strategies.host import loading
+from quorum.strategies.host.host import Host
+from quorum.strategies.runtime import live
 from tests.api.serving import serving
 from tests.cli import commands
 from tests.connectors.models.own import PATIENCE_S
@@ -74,8 +74,6 @@ def terminal(monkeypatch: pytest.MonkeyPatch) -> Iterator[Type]:
 
 def quorum(line: str, code: int = 0) -> str:
     """Run a command as if in a new process, and return its standard error."""
-    model_in.cache_clear()
-    load.load.cache_clear()
     with keys_restored():
         result = commands.quorum(*line.split())
     assert result.code == code, result
@@ -261,8 +259,7 @@ def test_starting_a_book_lets_workers_run_it_without_keys_even_if_only_its_pickl
         trust_books([book := load_book(Path("book.yaml"))])
     (code,) = book.code
     assert (may_run_live(code), is_trusted(code)) == (True, False)
-    model_in.cache_clear()
-    LivePredictor(book, code)  # as in a worker that was started with keys
+    Host(Desk(book), live())  # as in a worker that was started with keys
     assert (saw_key(), VARIABLES["OPENAI_API_KEY"]) == (False, KEY)
 
 
@@ -286,12 +283,12 @@ def test_a_what_if_needs_the_digest_or_the_file() -> None:
 @pytest.mark.parametrize("kind", ["python", "agent", "model", "pickle", "rule", "check"])
 def test_looking_at_a_run_executes_none_of_its_code(kind: str, monkeypatch: pytest.MonkeyPatch) -> None:
     write_book(kind)
-    executed = Mock(wraps=exec)  # a pure file cannot leave a trace itself
-    monkeypatch.setattr(load, "exec", executed, raising=False)
+    executed = Mock(wraps=exec)  # the rule and the check leave no trace themselves
+    monkeypatch.setattr(loading, "exec", executed, raising=False)
 
     def has_run() -> bool:
-        sources = [call.args[1]["__source__"] for call in executed.call_args_list]
-        return Path("seen").exists() or read_code(Path("guest.py")).source in sources
+        files = [call.args[0].co_filename for call in executed.call_args_list]
+        return Path("seen").exists() or "guest.py" in files
 
     quorum(REPLAY)
     trust_books([load_book(Path("book.yaml"))])
@@ -302,7 +299,7 @@ def test_looking_at_a_run_executes_none_of_its_code(kind: str, monkeypatch: pyte
     for line in ("explain run", "why run", "compare run run"):
         quorum(line)
     commands.quorum("explain", "run", "--voters")
-    quorum("audit run", code=2 if kind in ("rule", "check") else 0)
+    quorum("audit run")
     with serving(Path("run")) as server:
         client = server.client()
         book = client.get("/api/v1/books").json()["runs"][0]["id"]

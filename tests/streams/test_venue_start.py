@@ -35,7 +35,7 @@ from quorum.streams.processing.feed_kinds import open_feed
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles
-from tests.agents.builders import bar, make_book
+from tests.agents.builders import bar, make_book, minutes_of
 from tests.agents.scene import all_of, only
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
@@ -159,7 +159,10 @@ def test_history_and_feed_give_the_book_each_bar_of_the_venue_once(
     assert [type(event) for event in live] == [BarClosed] * 3 + [QuoteTicked]
     assert only(QuoteTicked, live).ask_size > 0
 
-    host, reference = LiveBook(book), LiveBook(book)
+    host, reference = (
+        LiveBook(book, minute=int(minutes_of(venue.clock())) - 1),
+        LiveBook(book, minute=int(minutes_of(venue.clock())) - 1),
+    )
     host.send(*given, *live)
     count = 4 * book.features.ema_slow + 3
     closed = list(candles(venue.simulation.engine.tape[venue.key], bar_s))
@@ -175,7 +178,7 @@ def test_history_and_feed_give_the_book_each_bar_of_the_venue_once(
 def test_a_rule_decides_on_the_newest_closed_bar_at_once(start: Callable[[str], Venue]) -> None:
     venue = start("binance")
     book = book_with("sma(30)", instruments=[venue.key])
-    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book)
+    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
     with pytest.raises(UntrustedError):
         venue_histories(book_with("1 / 0", instruments=[venue.key]), feeds, venue.clock(), "ann")
     trust(*book.code)
@@ -190,7 +193,7 @@ def test_missed_bars_fill_the_indicators_but_open_no_position(
 ) -> None:
     venue = start("binance")
     book = book_with("sma(3)", instruments=[venue.key], features={"bar_s": bar_s}, defaults="recommended", breakers={})
-    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book)
+    feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
     trust(*book.code)
     given = venue_histories(book, feeds, venue.clock(), "ann")
     host.send(*given)

@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from decimal import getcontext, setcontext
 from math import inf
 
-from quorum.agents import accounts
-from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable
+from quorum.agents import accounts, timetable
+from quorum.agents.breakers import board, faults, losses, markets, strategy
 from quorum.agents.commands import manual_trades
 from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.frame import Row, row_of
@@ -66,7 +66,7 @@ def see(desk: Desk, row: Row) -> Sequence[Candle]:
     if desk.has_voters:
         voting.follow_row(desk, holding, row, closed)
     if desk.awaits_answers and closed:
-        strategy.expect_answer(desk)
+        strategy.expect_answer(desk, holding)
     if market.bars >= holding.wake_bar or not holding.quiet_from <= market.price <= holding.quiet_to:
         desk.touch(holding)
         desk.touch(holding.trading)
@@ -155,9 +155,11 @@ def decide(desk: Desk) -> None:
     permits.drop_unused_check(desk)
 
 
-def is_current(desk: Desk) -> bool:
-    """Return whether the goals are up to date: no backlog, no missing bar, and no answer that the strategy owes."""
-    return desk.now >= desk.breakers.catching_up_until and not desk.bars_due_at and desk.answers.overdue_at == NEVER
+def is_current(desk: Desk, holding: Holding) -> bool:
+    """Return whether a goal is up to date: no backlog, no missing bar, and no answer that the strategy owes."""
+    if desk.now < desk.breakers.catching_up_until or desk.bars_due_at:
+        return False
+    return not (desk.answers.unanswered and strategy.is_awaited(desk, holding))
 
 
 def judge_book(desk: Desk) -> None:
@@ -189,7 +191,7 @@ def advance(desk: Desk, holding: Holding) -> None:
         manual_trades.end_if_done(desk, holding)
     if desk.has_voters:
         authors.follow_vote(desk, holding)
-    if desk.exits and is_current(desk):
+    if desk.exits and is_current(desk, holding):
         exits.follow(desk, holding)
     if holding.goal.unit == "weight":
         adoption.size_late_reduction(desk, holding)
@@ -207,8 +209,6 @@ def constrain(desk: Desk, holding: Holding) -> None:
         board.halt(desk, holding.name, problem)
     if limit_s := desk.book.breakers.max_data_gap_s:
         markets.measure_silence(desk, holding, limit_s)
-    if desk.watches_losses:
-        losses.await_price(holding)
     if holding.breaches:
         board.trip_breached(desk, holding)
     if holding.constraints:
@@ -223,7 +223,7 @@ def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
 
     While the goals may be out of date, the book only cancels, protects, and closes what it must.
     """
-    may_trade, trade = is_current(desk), holding.trade
+    may_trade, trade = is_current(desk, holding), holding.trade
     if may_trade:
         move_stop(desk, holding)
     else:

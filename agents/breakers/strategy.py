@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.breakers import board
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.desk import Desk
+from quorum.agents.desk import Desk, Holding
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.targets import HaltRequested, StrategyFailed
@@ -14,22 +14,35 @@ ANSWER_WITHIN_NS = 60 * NS_PER_S
 """Time that a live strategy has for a bar, and a risk file for an entry."""
 
 
-def expect_answer(desk: Desk) -> None:
+def expect_answer(desk: Desk, holding: Holding) -> None:
     """Note that a bar of a live book has closed."""
     answers = desk.answers
-    answers.bar_seq = desk.seq
+    _, since = answers.unanswered.get(holding.name, (0, desk.now))
+    answers.bar_seq, answers.unanswered[holding.name] = desk.seq, (desk.seq, since)
     if answers.overdue_at == NEVER and not desk.breakers.constraints.keys() & {SILENT, "rule"}:
         answers.overdue_at = max(desk.now, desk.breakers.catching_up_until) + ANSWER_WITHIN_NS
         desk.due = min(desk.due, answers.overdue_at)
 
 
 def note_answer(desk: Desk) -> None:
-    """End the wait once the strategy has answered the newest bar."""
-    if desk.answers.saw >= desk.answers.bar_seq:
-        desk.answers.overdue_at = NEVER
-        if SILENT in desk.breakers.constraints:
-            board.reset(desk, SILENT, None, "answered")
-            desk.alert("info", "the strategy answers again")
+    """End the wait of each instrument whose newest bar the strategy has answered."""
+    answers = desk.answers
+    answers.unanswered = {name: each for name, each in answers.unanswered.items() if each[0] > answers.saw}
+    overdue_at = min((since + ANSWER_WITHIN_NS for _, since in answers.unanswered.values()), default=NEVER)
+    answers.overdue_at = max(answers.overdue_at, overdue_at)
+    if SILENT in desk.breakers.constraints and overdue_at > desk.now:
+        answers.overdue_at = overdue_at
+        board.reset(desk, SILENT, None, "answered")
+        desk.alert("info", "the strategy answers again")
+
+
+def is_awaited(desk: Desk, holding: Holding) -> bool:
+    """Return whether an instrument waits for the strategy's answer.
+
+    Only a portfolio waits for other instruments' bars. Where those follow each other closely, one is always unanswered.
+    """
+    answers = desk.answers
+    return answers.overdue_at != NEVER and (holding.lead.name in answers.unanswered or desk.book.has_portfolio)
 
 
 def give_up_waiting(desk: Desk) -> None:

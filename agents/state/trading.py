@@ -205,8 +205,10 @@ class Answers(Struct):
     epoch: int = 0
     bar_seq: int = 0
     """In a live book: the last journal entry that has closed a bar."""
+    unanswered: dict[str, tuple[int, int]] = {}
+    """By instrument whose newest bar has no answer: that bar's entry, and since when the instrument has waited."""
     overdue_at: int = NEVER
-    """While that has no answer: when the strategy counts as silent."""
+    """While a bar has no answer: when the strategy counts as silent."""
     votes_end_at: int = NEVER
     """If the voters give the weights: when their last ones expire."""
 

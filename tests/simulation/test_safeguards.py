@@ -28,7 +28,7 @@ BUGS = {
     "working entries are forgotten": Bug("orders.reconciliation._serves", lambda *_: True, "two entries"),
     "a halt lets entries pass": Bug("desk.Desk.constrained", lambda *_: "", "opened in a halt", seed=1),
     "nothing is closed": Bug("step.reconcile_exits", lambda *_: {}, "survived the kill switch", seed=13),
-    "a backlog is traded": Bug("step.is_current", lambda _: True, "entry on a backlog"),
+    "a backlog is traded": Bug("step.is_current", lambda *_: True, "entry on a backlog"),
     "the checks are skipped": Bug("risk.checks.apply", lambda *_: None, "old price", seed=1),
     "the limits are doubled": Bug("risk.limits.Limit.most", lambda x, equity: equity * x.value / 50, "position limit"),
     "other positions use no room": Bug("risk.room.Room.others", lambda *_: 0, "exposure limit", seed=18),

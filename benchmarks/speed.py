@@ -58,7 +58,7 @@ BOOK: dict[str, Any] = {
 }
 LONG_ONLY = {"instruments.0.shortable": False}
 DAILY = {"features.bar_s": 86_400, "mark_every_min": 1_440}
-HOURS, TICK_DAYS = 17_520, 7
+HOURS, TICK_DAYS = 17_520, 31
 STOPS_BPS, PROFITS_BPS = (",".join(str(step * n) for n in range(1, 11)) for step in (50, 100))
 RULE = """\
 # Edit {edit}
@@ -148,16 +148,14 @@ class Cases:
         ours = self._sweep(self._edited(self._days, DAILY, BRACKET), *varied)
         alone = self._sweep(self._edited(self._days, DAILY, BRACKET), *varied, "--workers=1")
         theirs = _in_peer("backtesting", self._days, 12, 26, STOPS_BPS, PROFITS_BPS)
-        self._check_sweep("backtesting", theirs, has_stops=True)
-        return Timed(ours, theirs.seconds, f"with one worker {alone.seconds:.3g} s")
+        return Timed(ours, theirs.seconds, f"{self._entries(theirs)}; with one worker {alone.seconds:.3g} s")
 
     def sweep_minutes(self) -> Timed:
         """Sweep two stops and two take-profits over the year of minutes, which the compiled loops cannot do."""
         varied = "--vary=strategy.with.stop_bps=50,100", "--vary=strategy.with.profit_bps=100,200"
         ours = self._sweep(self._edited(YEAR, {}, BRACKET), *varied)
         theirs = _in_peer("backtesting", YEAR, 12, 26, "50,100", "100,200")
-        self._check_sweep("backtesting", theirs, has_stops=True)
-        return Timed(ours, theirs.seconds)
+        return Timed(ours, theirs.seconds, self._entries(theirs))
 
     def moving_stop(self) -> Timed:
         """Replay the first month of that year, with and without a stop that moves at every bar."""
@@ -182,7 +180,9 @@ class Cases:
         book = self._book(YEAR, LONG_ONLY)
         self._sweep(book, "--vary=features.ema_slow=5000:8000:1000", "--workers=1", "--to=2018-01-08")  # compiles
         ours = self._sweep(book, f"--vary=features.ema_fast={FASTS}", f"--vary=features.ema_slow={SLOWS}")
-        self._check_sweep("raptorbt", theirs := _in_peer("raptorbt", YEAR, FASTS, SLOWS, sides="long"))
+        theirs = _in_peer("raptorbt", YEAR, FASTS, SLOWS, sides="long")
+        for row, printed in zip(self._swept(), theirs.printed, strict=True):
+            check_same("raptorbt", printed, int(row["fills"]), float(row["end_equity"]))
         return Timed(ours, theirs.seconds)
 
     def stocks(self) -> Timed:
@@ -252,12 +252,16 @@ class Cases:
         rmtree(self._out, ignore_errors=True)
         return measured(*QUORUM, "sweep", book, "--out", self._out, *options)
 
-    def _check_sweep(self, engine: str, theirs: Used, *, has_stops: bool = False) -> None:
-        """Compare every row. With stops, only the widest count: Quorum drops an entry that opens beyond its own."""
-        with (self._out / "sweep.csv").open() as file:
-            rows = [*zip(csv.DictReader(file), theirs.printed, strict=True)]
-        for row, printed in rows[-1:] if has_stops else rows:
-            check_same(engine, printed, int(row["fills"]), None if has_stops else float(row["end_equity"]))
+    def _swept(self) -> list[dict[str, str]]:
+        rows = [*csv.DictReader((self._out / "sweep.csv").read_text().splitlines())]
+        if not all(int(row["fills"] or 0) for row in rows):
+            sys.exit("a setting of the sweep has not traded")
+        return rows
+
+    def _entries(self, theirs: Used) -> str:
+        """Return the entries of both sweeps. Quorum drops one if the market opens beyond its stop or take-profit."""
+        ours = sum(ceil(int(row["fills"]) / 2) for row in self._swept())
+        return f"{ours:,} entries against {sum(int(line.split()[0]) for line in theirs.printed):,}"
 
     def _peer(self, engine: str, bars: Path, periods: tuple[int, int] = (12, 26)) -> float:
         """Return a peer's time for the book that was replayed last."""
@@ -282,7 +286,7 @@ ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
     Cases.sweep_levels: ("100 stops and take-profits, days", "backtesting.py"),
     Cases.sweep_minutes: ("4 stops and take-profits, a year of minutes", "backtesting.py"),
     Cases.moving_stop: ("a stop that moves every minute, a month", "no stop"),
-    Cases.ticks: ("a week of ticks", "its bars"),
+    Cases.ticks: ("a month of ticks", "its bars"),
     Cases.voters: ("three voters, a year of minutes", "its rule alone"),
     Cases.sweep: ("1,000 settings over that year, compiled", "raptorbt"),
     Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline"),

@@ -116,7 +116,7 @@ nav:
           - decisions/0004-the-wire-is-strict.md
           - decisions/0005-kafka-clients.md
           - decisions/0006-derived-ids.md
-          - decisions/0007-the-scan-only-skips.md
+          - decisions/0007-skipping.md
           - decisions/0008-the-lake.md
           - decisions/0009-record-first.md
           - decisions/0010-likeness-of-texts.md
@@ -128,7 +128,6 @@ nav:
           - decisions/0016-the-executor-converges.md
           - decisions/0017-no-index-for-similar-trades.md
           - decisions/0018-a-candidate-replaces-a-voter.md
-          - decisions/0019-six-owners.md
           - decisions/0020-retries-and-object-storage.md
           - decisions/0021-an-embedded-log.md
           - decisions/0022-a-what-if-starts-at-the-beginning.md

@@ -12,6 +12,7 @@ from typing import Any, TypeVar, get_type_hints
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import Calendar, Clock, calendars, clocks, entry_hours
 from quorum.agents.common.changes import limits_with, permitted
 from quorum.agents.common.frame import Published
@@ -29,7 +30,6 @@ from quorum.agents.state.trading import (
     Approvals,
     Balance,
     Breakers,
-    Candle,
     Constraint,
     Ending,
     Goal,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
-from quorum.agents import accounts
-from quorum.agents.breakers import board, faults, losses, markets, strategy, timetable, venue, voters
+from quorum.agents import accounts, timetable
+from quorum.agents.breakers import board, faults, losses, markets, strategy, venue, voters
 from quorum.agents.commands.dispatch import COMMANDS, is_allowed
 from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.money import ZERO

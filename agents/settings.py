@@ -5,7 +5,6 @@ from __future__ import annotations
 from decimal import localcontext
 
 from quorum.agents.breakers import board, losses, markets, strategy
-from quorum.agents.breakers.timetable import EXPIRING, NOT_CURRENT
 from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.changes import limits_with, surviving
 from quorum.agents.common.money import CONTEXT
@@ -23,6 +22,7 @@ from quorum.agents.state.memory import Memory
 from quorum.agents.state.trading import Answers, Balance, Goal
 from quorum.agents.state.voting import voting_setup
 from quorum.agents.text.table import table
+from quorum.agents.timetable import EXPIRING, NOT_CURRENT
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 

@@ -39,7 +39,12 @@ def quiet_of(desk: Desk, holding: Holding) -> Quiet:
     is_read = (
         holding.index in desk.rates.converted_by or holding.instrument.roll_to or holding.name in desk.predecessors
     )
-    if is_read or market.bars >= holding.wake_bar or (predictions and predictions.open[-1].awaits):
+    if (
+        is_read
+        or holding.entered[1] != 1.0
+        or market.bars >= holding.wake_bar
+        or (predictions and predictions.open[-1].awaits)
+    ):
         return Quiet()
     if market.source == FROM_BARS:
         until = (market.closed_until + 2 * desk.bar_s) * NS_PER_S

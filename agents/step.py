@@ -18,7 +18,7 @@ from math import inf
 from quorum.agents import accounts, timetable
 from quorum.agents.breakers import board, faults, losses, markets, strategy
 from quorum.agents.commands import manual_trades
-from quorum.agents.common.bars import BAR_POLL_NS
+from quorum.agents.common.bars import BAR_POLL_NS, Candle
 from quorum.agents.common.frame import Row, row_of
 from quorum.agents.common.money import CONTEXT
 from quorum.agents.common.rejections import NO_LONGER_FITS
@@ -36,7 +36,7 @@ from quorum.agents.orders.reconciliation import reconcile_entries, reconcile_exi
 from quorum.agents.record import record, record_stages, record_votes
 from quorum.agents.risk import decisions, entries, permits, reviews, routing
 from quorum.agents.rollout import rounds
-from quorum.agents.state.trading import Candle, Missing
+from quorum.agents.state.trading import Missing
 from quorum.schemas.base import Event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import (

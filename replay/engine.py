@@ -15,11 +15,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.skipping import horizon, skip
-from quorum.agents.state.trading import Candle
 from quorum.agents.step import see, step, stopped
 from quorum.archive.reader.event_reader import RANKS
 from quorum.replay.exchange.overnight_costs import is_night_after

@@ -14,6 +14,7 @@ from itertools import compress
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import clocks
 from quorum.agents.common.frame import Floats
 from quorum.agents.consensus import chart
@@ -23,7 +24,6 @@ from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import REGIME_BARS, bars_needed, learn
 from quorum.agents.ingestion.texts import vet
 from quorum.agents.series.warmup import SETTLED
-from quorum.agents.state.trading import Candle
 from quorum.archive.reader.archive import Archive, NoMarketDataError, open_archive
 from quorum.archive.reader.corporate_actions import confirmed
 from quorum.archive.reader.files import Place

@@ -24,7 +24,8 @@ def follow_price(desk: Desk, holding: Holding, before: float) -> None:
     """Move the estimate of equity with a new price. Ask for a decision if it has fallen too far."""
     state = desk.breakers
     state.equity += holding.units * (holding.market.price - before)
-    if holding.index in desk.rates.converted_by:
+    if holding.index in desk.rates.converted_by or holding.entered[1] != 1.0:
+        holding.entered = holding.entered[0], _multiple(holding)
         _estimate(desk)
     if state.equity < state.floor:
         desk.due = desk.now
@@ -41,12 +42,6 @@ def follow_fill(holding: Holding, fill: OrderFilled) -> None:
 def _multiple(holding: Holding) -> float:
     priced_at, multiple = holding.entered
     return multiple if priced_at == holding.market.priced_at else 1.0
-
-
-def await_price(holding: Holding) -> None:
-    """Ask for a decision at the price that replaces that of a fill, so that equity is added up anew."""
-    if _multiple(holding) != 1.0:
-        holding.quiet_from = inf
 
 
 def note_peak(desk: Desk, until: int) -> None:

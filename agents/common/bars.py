@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import Struct
+
 from quorum.schemas.base import NS_PER_S
 
 LATE_BAR_S = 60
@@ -17,3 +19,19 @@ def grace_ns(bar_s: int) -> int:
     In a replay, a bar precedes the clock tick of its end. Live, it arrives a little after it.
     """
     return min(bar_s // 10, LATE_BAR_S) * NS_PER_S
+
+
+class Candle(Struct, gc=False):
+    """A bar, or the part of one that is known so far. Its times are in s."""
+
+    start: int
+    end: int
+    open: float
+    high: float
+    low: float
+    close: float
+    volume: float
+
+    def of_shares(self, n: float) -> Candle:
+        """Return this bar for a unit of `n` shares."""
+        return Candle(self.start, self.end, self.open * n, self.high * n, self.low * n, self.close * n, self.volume / n)

@@ -7,12 +7,12 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.agents.consensus.slots import sources_of
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
 from quorum.agents.series.quoted import QUOTED, of_quote
-from quorum.agents.state.trading import Candle
 from quorum.agents.state.voting import Candles
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book

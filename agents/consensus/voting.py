@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Row
 from quorum.agents.consensus import chart, documents, excursions, outcomes, parts, questions, screen, tally
 from quorum.agents.consensus.tally import Result
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.rollout import rounds
-from quorum.agents.state.trading import Candle
 from quorum.agents.state.voting import Voting
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied

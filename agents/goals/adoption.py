@@ -146,6 +146,13 @@ def _keep_entering(holding: Holding, before: SizedLeg | None) -> None:
         holding.goal.now = before
 
 
+def rescale(holding: Holding, stated: Statement, scale: float) -> None:
+    """Multiply a weight by another factor, as far as its entry has not been approved."""
+    goal, stated.scale = holding.goal, scale
+    if goal.unit == "weight" and goal.now and not goal.now.is_firm and stated.target.legs:
+        goal.now.size = abs(stated.target.legs[0].size) * scale
+
+
 def size_late_reduction(desk: Desk, holding: Holding) -> None:
     """Size the reduction to a weight again if prices have moved before its order could be sent."""
     goal, held = holding.goal, holding.held(holding.goal.side)

@@ -9,7 +9,6 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.breakers.timetable import NOT_CURRENT
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import MAX_LAG_NS
@@ -21,6 +20,7 @@ from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept
 from quorum.agents.state.trading import Statement
 from quorum.agents.state.voting import is_voided
+from quorum.agents.timetable import NOT_CURRENT
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
 from quorum.schemas.events.parts import SIDES
@@ -203,6 +203,8 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
             state(desk, holding, Statement(target, vote.id, "weight", scale, vote=vote.id), equity)
         elif weight and (leg := holding.goal.now) and leg.is_firm and not holding.goal.request:
             leg.size = abs(weight * scale)  # in case its rest has to be sized again
+            if stated := holding.signal.stated:
+                stated.target, stated.scale = replace(stated.target, legs=(Leg(size=weight),)), scale
 
 
 def expire_weights(desk: Desk) -> None:

@@ -66,6 +66,8 @@ def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
 def drop_entries(holding: Holding) -> None:
     """Keep what is held, and enter nothing more until the next target, even if that is the same."""
     goal = holding.goal
+    if goal.entries and holding.held(goal.side) <= goal.most:  # a fill that outruns its cancel stays, too
+        goal.most = max(goal.most, min(holding.reach(goal.side), max(leg.quantity for leg in goal.entries)))
     goal.now, goal.adds, goal.reached, goal.lapses_at = None, [], [], NEVER
     goal.target = goal.target and replace(goal.target, legs=())
 
@@ -84,6 +86,13 @@ def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") 
         goal.adds = [each for each in goal.adds if each.side != leg.side or each.size < leg.size]
     if holding.trade and holding.trade.managed:
         desk.touch(holding)
+
+
+def decline_leg(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
+    """Give up an entry that a person has not confirmed. After an add on a gain, they are asked about no other."""
+    if leg.extra and holding.trade and holding.trade.managed:
+        holding.trade.managed.may_add = False
+    drop_leg(desk, holding, leg)
 
 
 def is_tried_once(holding: Holding, leg: SizedLeg) -> bool:

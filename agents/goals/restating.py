@@ -39,6 +39,12 @@ def split_goal(holding: Holding, split: ActionApplied) -> None:
         leg.stop, leg.take_profit = split_trigger(leg.stop, split), split_trigger(leg.take_profit, split)
 
 
+def move_to_listing(old: Holding, new: Holding) -> None:
+    """Hand the goal of a routed symbol to another of its listings."""
+    new.goal, new.ending, old.goal = old.goal, old.ending, Goal()
+    old.lead.routed_to, new.goal.sized_at = old.listings.index(new), 0
+
+
 def begin_roll(holding: Holding) -> None:
     """Remember the position in a future that is about to be closed for its expiry."""
     trade = holding.trade

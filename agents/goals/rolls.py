@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.breakers import timetable
+from quorum.agents import timetable
 from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import restating

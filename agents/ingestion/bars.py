@@ -9,9 +9,9 @@ from __future__ import annotations
 from functools import lru_cache
 
 from quorum.agents.common import periods
-from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.bars import LATE_BAR_S, Candle
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.state.trading import Candle, Market
+from quorum.agents.state.trading import Market
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S
 

@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from decimal import Decimal
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.money import ZERO, exact
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Candle, Market
+from quorum.agents.state.trading import Market
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.fields import Regime
 

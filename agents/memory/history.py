@@ -6,27 +6,11 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from typing import NamedTuple
 
-import msgspec
 import numpy as np
 
 from quorum.agents.memory.nearest import nearest
-from quorum.agents.memory.situation import DIMENSIONS
+from quorum.agents.state.memory import DIMENSIONS, FACTS, Stored
 from quorum.schemas.events.trades import Direction, Situation, TradeClosed
-from quorum.schemas.fields import Regime
-
-FACTS = np.dtype(
-    [
-        ("opened_at", "<i8"),
-        ("closed_at", "<i8"),
-        ("pnl", "<f8"),
-        ("return_pct", "<f8"),
-        ("labels", "<u4"),
-        ("hour", "u1"),
-        ("weekday", "u1"),
-    ]
-)
-Labels = tuple[str, Direction, Regime, tuple[str, ...], tuple[str, ...]]
-"""Instrument, side, regime, models and patterns."""
 
 
 class PastTrade(NamedTuple):
@@ -40,17 +24,6 @@ class PastTrade(NamedTuple):
     pnl: float
     return_pct: float
     situation: Situation
-
-
-class Stored(msgspec.Struct, kw_only=True):
-    """The state of a History."""
-
-    count: int = 0
-    """Number of trades ever added."""
-    facts: np.ndarray = msgspec.field(default_factory=lambda: np.zeros(0, FACTS))
-    vectors: np.ndarray = msgspec.field(default_factory=lambda: np.zeros((0, DIMENSIONS), np.int8))
-    labels: list[Labels] = []
-    """Each combination once. `facts` refers to them by index."""
 
 
 class History:

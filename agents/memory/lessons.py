@@ -11,7 +11,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.recall import history_of
 from quorum.agents.memory.search import Case, search
-from quorum.agents.memory.status import Lesson
+from quorum.agents.state.memory import Lesson
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import name_of

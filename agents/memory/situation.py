@@ -11,13 +11,11 @@ from math import frexp, sqrt
 
 import numpy as np
 
+from quorum.agents.state.memory import MEANING
 from quorum.agents.state.trading import Market
 from quorum.agents.text.meaning import embed
 from quorum.schemas.events.trades import Pattern
 
-MEANING = 12
-"""Number of principal components of the texts' meaning."""
-DIMENSIONS = 12 + MEANING
 LIMIT = 127
 _RSI_70 = 0.4
 _EXTENDED_ATR = 3

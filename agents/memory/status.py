@@ -3,26 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Literal
 
-import msgspec
-
-from quorum.schemas.events.lessons import Ending, LessonApplied, LessonEnded, LessonProposed
+from quorum.agents.state.memory import Lesson
+from quorum.schemas.events.lessons import LessonApplied, LessonEnded, LessonProposed
 
 LessonEvent = LessonProposed | LessonApplied | LessonEnded
 LESSON_EVENTS: tuple[type[LessonEvent], ...] = (LessonProposed, LessonApplied, LessonEnded)
-
-
-class Lesson(msgspec.Struct):
-    """A proposal, and what has become of it."""
-
-    proposal: LessonProposed
-    status: Literal["waiting", "in force"] | Ending = "waiting"
-
-    @property
-    def is_open(self) -> bool:
-        """Whether it waits or is in force."""
-        return self.status in ("waiting", "in force")
 
 
 def lessons_in(events: Iterable[LessonEvent]) -> list[Lesson]:

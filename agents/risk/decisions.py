@@ -7,18 +7,17 @@ from math import inf
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.breakers.timetable import flat_span
 from quorum.agents.common.money import COST_STEP, FINEST_TICK, exact, plain
 from quorum.agents.common.rejections import EXIT_BARS, Denial, When, proposed_again, retry_bars
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import votes
+from quorum.agents.goals import styles, votes
 from quorum.agents.goals.progress import drop_leg, is_tried_once
 from quorum.agents.memory import trades
-from quorum.agents.orders import styles
 from quorum.agents.risk.checks import collar_price, failures
 from quorum.agents.state.trading import Missing, Terms, Trigger, Wait
+from quorum.agents.timetable import flat_span
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import ExitKind
@@ -225,7 +224,7 @@ def reject(desk: Desk, holding: Holding, entry: Missing, denial: Denial, earlier
         drop_leg(desk, holding, entry.leg, "passed" if denial.limit in ("stop_price", "target_price") else "refused")
         return
     if entry.leg.schedule:  # it must not cross the spread much later, at its old size
-        entry.leg.schedule, entry.leg.is_firm, goal.sized_at = None, False, 0
+        styles.begin_again(holding, entry.leg)
     wait = holding.wait = holding.wait or Wait(goal.cause)
     wait.reasons[denial.reason] = logs_from
     if when is When.EXIT:

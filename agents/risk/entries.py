@@ -10,10 +10,10 @@ from msgspec import Struct
 from quorum.agents.common.money import ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
 from quorum.agents.common.rejections import WAITING_FOR_EXITS, Denial
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import styles
 from quorum.agents.goals.progress import settle_for
 from quorum.agents.goals.sizer import is_too_small, size_entries
 from quorum.agents.memory import recall
-from quorum.agents.orders import styles
 from quorum.agents.orders.reconciliation import reconcile_entries
 from quorum.agents.risk import checks, decisions, permits
 from quorum.agents.risk.limits import Exposure, Limit, exposure_of

@@ -13,7 +13,7 @@ from quorum.agents.common.rejections import VETOED, Denial, Reason
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
-from quorum.agents.goals.progress import drop_leg
+from quorum.agents.goals.progress import decline_leg
 from quorum.agents.goals.sizer import is_too_small
 from quorum.agents.memory import trades
 from quorum.agents.risk import decisions
@@ -217,9 +217,7 @@ def refuse(desk: Desk, holding: Holding, permit: Permit, denial: Denial) -> None
     legs = [leg for leg in holding.goal.entries if leg.key == permit.leg and permit in holding.permits.confirmations]
     _end(desk, holding, permit, denial)
     for leg in legs:
-        if leg.extra and holding.trade and holding.trade.managed:
-            holding.trade.managed.may_add = False
-        drop_leg(desk, holding, leg)
+        decline_leg(desk, holding, leg)
 
 
 def end_all(desk: Desk, holding: Holding, reason: Reason) -> None:

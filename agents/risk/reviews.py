@@ -8,6 +8,7 @@ from decimal import Decimal
 from quorum.agents.common.money import FINEST_TICK, ZERO, exact, figure
 from quorum.agents.common.rejections import RETRY_S, Denial
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
 from quorum.agents.risk.checks import halted, reward_to_risk
 from quorum.agents.risk.limits import Exposure, exposure_of
@@ -34,9 +35,7 @@ def scale_again(desk: Desk) -> None:
     weights = {x.name: leg.size for x, each in stated.items() for leg in each.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)
     for holding, each in stated.items():
-        goal, each.scale = holding.trading.goal, scale
-        if goal.unit == "weight" and goal.now and not goal.now.is_firm and holding.name in weights:
-            goal.now.size = abs(weights[holding.name]) * scale
+        rescale(holding.trading, each, min(each.scale, scale))  # higher limits wait for new weights
 
 
 def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool:

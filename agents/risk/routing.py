@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import ZERO, exact, moved_by_bps, plain
 from quorum.agents.common.rejections import MAX_LAG_NS, Denial
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.restating import move_to_listing
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.risk.decisions import reject
 from quorum.agents.risk.entries import try_out
@@ -42,8 +43,8 @@ def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]
         entry.routes = tuple(routes.values()) if able else ()
         return entries
     if not (holding.position.quantity or holding.orders.working):
-        best.goal, best.ending, holding.goal, holding.wait = holding.goal, holding.ending, Goal(), None
-        holding.lead.routed_to, best.goal.sized_at = holding.listings.index(best), 0
+        move_to_listing(holding, best)
+        holding.wait = None
         desk.touch(best)
     return []
 

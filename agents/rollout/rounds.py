@@ -13,9 +13,9 @@ from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due
 from quorum.agents.rollout import stages
-from quorum.agents.rollout.record import Outcome, TrackRecord, accuracy_of, deterioration, silence
 from quorum.agents.rollout.stages import NEXT, incumbent_of, objection_to, reset_due
 from quorum.agents.state.rollout import Question, Round, Trial
+from quorum.agents.state.track_record import Outcome, TrackRecord, accuracy_of, deterioration, silence
 from quorum.agents.state.voting import FRESH_NS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.actions import ActionApplied

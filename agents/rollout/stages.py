@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.rollout.record import objection
 from quorum.agents.state.rollout import Trial
+from quorum.agents.state.track_record import objection
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import (
     VOTING,

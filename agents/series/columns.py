@@ -6,12 +6,12 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Floats
 from quorum.agents.series.dates import BarMaker
 from quorum.agents.series.define import Series
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.streaming import Indicators
-from quorum.agents.state.trading import Candle
 
 _OWN_BARS_ONLY = "an indicator may read only the candles of one instrument and timeframe"
 

@@ -6,11 +6,11 @@ from functools import lru_cache
 
 import numpy as np
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import Calendar, weekday_of
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
 from quorum.agents.series.define import Bar
-from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S, HOUR_S
 

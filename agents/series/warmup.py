@@ -7,12 +7,12 @@ from contextlib import suppress
 
 import numpy as np
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Ints
 from quorum.agents.common.periods import start_of
 from quorum.agents.series.dates import BarMaker
 from quorum.agents.series.graph import Input
 from quorum.agents.series.streaming import Indicators, has_value
-from quorum.agents.state.trading import Candle
 
 SETTLED = 4
 """Bars to load, as a multiple of those that an indicator needs. An average then hardly depends on its first bar."""

@@ -3,16 +3,59 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from typing import Literal
 
 import msgspec
+import numpy as np
 from msgspec import field
 
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.snapshot import NEVER, Timed
-from quorum.agents.memory.history import Stored
-from quorum.agents.memory.status import Lesson
+from quorum.agents.state.trading import Ending
 from quorum.schemas.book.lessons import Conditions
-from quorum.schemas.events.trades import Situation
+from quorum.schemas.events.lessons import LessonProposed
+from quorum.schemas.events.trades import Direction, Situation
+from quorum.schemas.fields import Regime
+
+MEANING = 12
+"""Number of principal components of the texts' meaning."""
+DIMENSIONS = 12 + MEANING
+FACTS = np.dtype(
+    [
+        ("opened_at", "<i8"),
+        ("closed_at", "<i8"),
+        ("pnl", "<f8"),
+        ("return_pct", "<f8"),
+        ("labels", "<u4"),
+        ("hour", "u1"),
+        ("weekday", "u1"),
+    ]
+)
+Labels = tuple[str, Direction, Regime, tuple[str, ...], tuple[str, ...]]
+"""Instrument, side, regime, models and patterns."""
+
+
+class Stored(msgspec.Struct, kw_only=True):
+    """The state of a History."""
+
+    count: int = 0
+    """Number of trades ever added."""
+    facts: np.ndarray = msgspec.field(default_factory=lambda: np.zeros(0, FACTS))
+    vectors: np.ndarray = msgspec.field(default_factory=lambda: np.zeros((0, DIMENSIONS), np.int8))
+    labels: list[Labels] = []
+    """Each combination once. `facts` refers to them by index."""
+
+
+class Lesson(msgspec.Struct):
+    """A proposal, and what has become of it."""
+
+    proposal: LessonProposed
+    status: Literal["waiting", "in force"] | Ending = "waiting"
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it waits or is in force."""
+        return self.status in ("waiting", "in force")
 
 
 class Totals(msgspec.Struct, kw_only=True):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from quorum.agents.common.snapshot import Timed
-from quorum.agents.rollout.record import TrackRecord
+from quorum.agents.state.track_record import TrackRecord
 from quorum.schemas.events.rollout import Stage
 
 

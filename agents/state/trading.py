@@ -12,6 +12,7 @@ from typing import Literal
 from msgspec import Struct, field
 
 from quorum.agents.common.authority import Authority
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Row
 from quorum.agents.common.money import ZERO, add, divide, magnitude, subtract
 from quorum.agents.common.rates import converted
@@ -23,22 +24,6 @@ from quorum.schemas.events.execution import ExitKind, OrderRole
 from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
 
 # Written by `ingestion`
-
-
-class Candle(Struct, gc=False):
-    """A bar, or the part of one that is known so far. Its times are in s."""
-
-    start: int
-    end: int
-    open: float
-    high: float
-    low: float
-    close: float
-    volume: float
-
-    def of_shares(self, n: float) -> Candle:
-        """Return this bar for a unit of `n` shares."""
-        return Candle(self.start, self.end, self.open * n, self.high * n, self.low * n, self.close * n, self.volume / n)
 
 
 class Market(Struct):

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from quorum.agents.memory.lessons import cases
 from quorum.agents.memory.search import Case, search
-from quorum.agents.memory.status import Lesson, LessonEvent, lessons_in
+from quorum.agents.memory.status import LessonEvent, lessons_in
+from quorum.agents.state.memory import Lesson
 from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.live_connection import log_of, running_desk
 from quorum.cli.printing import print_table, say, tell

@@ -19,6 +19,7 @@ import numpy as np
 
 from quorum.agents.common.actions import without_splits
 from quorum.agents.common.authority import Authority
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.indicators.expressions import series_of
@@ -28,7 +29,6 @@ from quorum.agents.series import bars as b
 from quorum.agents.series.columns import column_of
 from quorum.agents.series.define import seconds_of
 from quorum.agents.series.graph import Graph
-from quorum.agents.state.trading import Candle
 from quorum.agents.text.disguise import cleaned
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 
 from quorum.agents.desk import Desk
-from quorum.agents.memory.history import FACTS, Stored
-from quorum.agents.memory.situation import DIMENSIONS, LIMIT
+from quorum.agents.memory.situation import LIMIT
+from quorum.agents.state.memory import DIMENSIONS, FACTS, Stored
 from quorum.schemas.base import NS_PER_MIN
 
 

@@ -13,8 +13,8 @@ from typing import TypeGuard
 from tests.architecture.tree import Source, imports
 
 MODULES = frozenset(
-    "__future__ abc ast binascii bisect collections cryptography dataclasses decimal enum fractions functools hashlib "
-    "heapq itertools math msgspec numpy operator quorum re struct typing unicodedata".split()
+    "__future__ abc array ast binascii bisect collections contextlib cryptography dataclasses decimal enum fractions "
+    "functools hashlib heapq itertools math msgspec numpy operator quorum re struct typing unicodedata".split()
 )
 """Modules that the core may import. None of them reads a clock, a file, a socket or a source of randomness."""
 
@@ -30,10 +30,8 @@ PINNED_READS = {
 }
 """The exceptions: these modules read installed data, and refuse it unless it is the version that the source names."""
 
-LOADERS = {
-    path: {"importlib.import_module"} for path in ("agents/risk/breakers/__init__.py", "agents/strategy/exits.py")
-}
-"""These import the files of their own package that the tables of breakers and exits name."""
+LOADERS = {"agents/goals/exits.py": {"importlib.import_module"}}
+"""It imports the files of its own package that the table of exits names."""
 
 OUTWARD_CALLS = frozenset(
     "__import__ breakpoint compile eval exec globals hash id input locals open print vars".split()

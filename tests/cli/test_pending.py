@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.agents.memory.status import Lesson
+from quorum.agents.state.memory import Lesson
 from quorum.cli.live import pending
 from quorum.cli.live.pending import text_line
 from quorum.schemas.base import NS_PER_DAY

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import numpy as np
 import pytest
 
 from quorum import LONG, SHORT, Want, rule
-from quorum.agents.common.frame import QUOTE, TRADE, Frame
+from quorum.agents.common.bars import Candle
+from quorum.agents.common.frame import QUOTE, TRADE, Frame, Row
 from quorum.agents.desk import Desk
 from quorum.agents.series.define import Bar
 from quorum.agents.skipping import skip
+from quorum.agents.step import see
 from quorum.replay import engine
 from quorum.schemas.events.decisions import BreakerTripped
 from tests.core.runs import at, daily_book, replayed
@@ -65,3 +69,20 @@ def test_skipping_equals_taking_each_tick(breaker: str, seed: int, monkeypatch: 
     assert sum(counts) > TICKS / 10
     assert plain.fills()
     assert seed or breaker in {"none", *(each.rule for each in plain.of(BreakerTripped))}
+
+
+def test_deciding_on_every_tick_changes_no_fill(monkeypatch: pytest.MonkeyPatch) -> None:
+    exits = {"break_even_atr": 0.5, "take_profits": [{"at_atr": 1, "close_pct": 50}], "add_every_atr": 0.3}
+    features, strategy = {"bar_s": 20, "atr": 2}, {"stop_atr": 3}
+    book = daily_book("AB", {"shortable": True}, features=features, strategy=strategy, exits=exits)
+    frame = ticks(0, tuple(each.id for each in book.instruments)).cut(0, 2_000)
+    usual = replayed(book, by_volume, frame).fills()
+
+    def always(desk: Desk, row: Row) -> Sequence[Candle]:
+        closed = see(desk, row)
+        desk.touch(desk.listed[row[1]])
+        return closed
+
+    monkeypatch.setattr(engine, "see", always)
+    assert replayed(book, by_volume, frame).fills() == usual
+    assert len(usual) > 20

@@ -22,11 +22,11 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.running import RunningBook
-from quorum.agents.state.trading import Candle
 from quorum.agents.step import begin
 from quorum.replay.engine import CLOCK_RANK, RANK_OF
 from quorum.replay.exchange.simulated import SimulatedExchange

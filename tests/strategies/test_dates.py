@@ -5,10 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import calendar_of
 from quorum.agents.series.dates import BarMaker
 from quorum.agents.series.define import Bar, seconds_of
-from quorum.agents.state.trading import Candle
 from quorum.schemas.book.hours import TradingHours
 
 NEW_YORK = calendar_of(

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from quorum.agents.rollout.record import accuracy_of
+from quorum.agents.state.track_record import accuracy_of
 from quorum.agents.state.voting import takes_side
 from quorum.display.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of

@@ -10,7 +10,8 @@ import msgspec
 
 from quorum.agents.memory.conditions import case_of
 from quorum.agents.memory.search import Case
-from quorum.agents.memory.status import LESSON_EVENTS, Lesson, lessons_in
+from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
+from quorum.agents.state.memory import Lesson
 from quorum.display.formats import day, percent
 from quorum.reports.measures.confidence_intervals import wilson
 from quorum.schemas.book.book import Book

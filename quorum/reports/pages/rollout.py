@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.rollout.record import TrackRecord, accuracy_of
 from quorum.agents.rollout.stages import incumbent_of, objection_to, successor_of, trials_of
+from quorum.agents.state.track_record import TrackRecord, accuracy_of
 from quorum.display.formats import moment
 from quorum.reports.explain.describe import STAGES, describe
 from quorum.schemas.book.book import Book

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.money import CONTEXT
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
@@ -24,7 +25,6 @@ from quorum.agents.series.dividends import Reinvested
 from quorum.agents.series.graph import ALL, OWN, Graph, Input, with_settings
 from quorum.agents.series.streaming import Bars, Indicators
 from quorum.agents.series.warmup import bars_until_warm
-from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied, ActionTaken

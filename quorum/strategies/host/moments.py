@@ -6,10 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
+from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.state.trading import Candle
 from quorum.schemas.base import NS_PER_S
 
 LONGEST_WAIT_S = 30

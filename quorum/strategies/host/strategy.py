@@ -6,13 +6,13 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
-from quorum.agents.breakers.timetable import NOT_CURRENT
 from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
 from quorum.agents.series.define import Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
 from quorum.agents.settings import strategy_of
+from quorum.agents.timetable import NOT_CURRENT
 from quorum.display.formats import moment
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book

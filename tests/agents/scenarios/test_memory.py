@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from quorum.agents.memory.nearest import nearest
 from quorum.agents.memory.recall import history_of, similar_trades, situation_now
-from quorum.agents.memory.situation import DIMENSIONS
 from quorum.agents.settings import continued
+from quorum.agents.state.memory import DIMENSIONS
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.rollout.record import Outcome, TrackRecord, margin_of, objection
 from quorum.agents.rollout.stages import successor_of
 from quorum.agents.running import RunningBook
+from quorum.agents.state.track_record import Outcome, TrackRecord, margin_of, objection
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, settings_of

@@ -59,7 +59,13 @@ def _give_up(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
     elif leg.has_filled and holding.held(leg.side):
         settle_for(holding, leg, holding.held(leg.side))
     else:
-        leg.is_firm, holding.goal.sized_at, holding.wake_bar = False, 0, holding.market.bars + 1
+        begin_again(holding, leg)
+        holding.wake_bar = holding.market.bars + 1
+
+
+def begin_again(holding: Holding, leg: SizedLeg) -> None:
+    """Let an entry be sized anew, and start from its first interval."""
+    leg.schedule, leg.is_firm, holding.goal.sized_at = None, False, 0
 
 
 def note_order(desk: Desk, holding: Holding, entry: Missing, quantity: Decimal, max_notional: Decimal) -> Schedule:

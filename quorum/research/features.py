@@ -17,11 +17,11 @@ from quorum.connectors.files.consent import admit
 from quorum.replay.warm_up import Past
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
+from quorum.research.feature_table import FeatureRows
 from quorum.research.table import Table
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.book.files import build_book
 from quorum.storage.rundir import BOOK
-from quorum.strategies.features import FeatureRows
 
 
 @keys_restored()

@@ -328,11 +328,11 @@ def boost(
     from quorum.display.console import Bar
     from quorum.replay.settings import Settings
     from quorum.research.books import without_votes
+    from quorum.research.feature_table import FeatureRows
     from quorum.research.learning.boost import train
     from quorum.research.learning.boost.folder import RULE, save, untrained_rule
     from quorum.schemas.base import NS_PER_S
     from quorum.storage.book.files import archive_of, build_book, read_settings
-    from quorum.strategies.features import FeatureRows
 
     untrained, (start_ns, end_ns) = untrained_rule(out), parse_span(start, end)
     settings = read_settings(book, overrides, archive)

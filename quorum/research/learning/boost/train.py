@@ -18,9 +18,9 @@ from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar
 from quorum.archive.reader.archive import Archive
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
+from quorum.research.feature_table import FEATURES, FeatureRows
 from quorum.research.learning.card import Metric
 from quorum.schemas.errors import ArchiveError
-from quorum.strategies.features import FEATURES, FeatureRows
 
 MIN_ROWS = 200
 """Fewest examples in a period."""

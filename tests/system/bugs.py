@@ -28,7 +28,7 @@ class Bug(NamedTuple):
 BUGS = {
     "resumes-before-fencing": Bug(
         "sequencer",
-        2,
+        1,
         "streams.journal.writer",
         "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
         "found = self._recover()\n"
@@ -36,27 +36,27 @@ BUGS = {
     ),
     "new-transactional-id": Bug(
         "sequencer",
-        0,
+        1,
         "streams.journal.writer",
         "transactional_id(self._partition, number)",
         'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
     ),
     "forgets-ids-at-restart": Bug(
         "sequencer",
-        3,
+        1,
         "streams.journal.sequencer",
         "self._intake.remember(recalled)",
         "pass",
     ),
-    "saves-offset-of-held-input": Bug("sequencer", 0, "streams.journal.inputs", "else x.taken for", "else x.read for"),
+    "saves-offset-of-held-input": Bug("sequencer", 4, "streams.journal.inputs", "else x.taken for", "else x.read for"),
     "drops-held-input": Bug("sequencer", 6, "streams.journal.inputs", "[source.taken for", "[source.read for"),
-    "reads-uncommitted": Bug("sequencer", 2, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
+    "reads-uncommitted": Bug("sequencer", 3, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
     "progress-before-delivery": Bug(
-        "desk", 11, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+        "desk", 15, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
     ),
     "misses-gap": Bug("desk", 0, "streams.desk.worker", "self._has_gaps(by_book)", "False"),
     "snapshot-ahead-of-state": Bug(
-        "desk", 21, "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"
+        "desk", 23, "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
@@ -64,7 +64,7 @@ BUGS = {
     "restarts-indicators": Bug("strategy", 0, "strategies.host.follower", "self.host.restore(data)", "pass"),
     "forgets-unsent-targets": Bug(
         "strategy",
-        0,
+        1,
         "strategies.host.follower",
         "self.host.snapshot(), self._state)",
         "self.host.snapshot(), _State())",
@@ -73,15 +73,15 @@ BUGS = {
         "strategy", 0, "streams.strategy.worker", "to.save(saved, self.position)", "to.save(saved, self.position + 9)"
     ),
     "commits-past-open-request": Bug(
-        "gateway", 7, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
+        "gateway", 8, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
     ),
-    "forgets-spending": Bug("gateway", 11, "streams.models.call_logs", "            account.budget.apply(call)\n", ""),
+    "forgets-spending": Bug("gateway", 13, "streams.models.call_logs", "            account.budget.apply(call)\n", ""),
     "calls-before-logging": Bug(
         "gateway", 7, "streams.models.call_logs", "if isinstance(event, ModelCallStarted):", "if self.failure:"
     ),
-    "repeats-fills": Bug("executor", 11, "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
+    "repeats-fills": Bug("executor", 2, "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
     "takes-repeated-order": Bug(
-        "executor", 1, "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
+        "executor", 0, "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
     ),
     "saves-end-of-fills": Bug(
         "executor",
@@ -92,7 +92,7 @@ BUGS = {
     ),
     "places-before-logging": Bug(
         "venue",
-        3,
+        30,
         "streams.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
@@ -102,20 +102,20 @@ BUGS = {
     ),
     "timeout-means-refused": Bug(
         "venue",
-        4,
+        0,
         "streams.executor.driver",
         "result = m.Failure(str(result) if",
         "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
     ),
     "no-fencing-at-venue": Bug(
-        "venue", 0, "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
+        "venue", 3, "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
     ),
     "ignores-plan": Bug(
-        "archiver", 94, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
+        "archiver", 0, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
     ),
     "no-seek-after-failure": Bug(
         "archiver",
-        11,
+        1,
         "streams.lake.archiver",
         "            self._consumer.seek(TopicPartition(*place, done.first))\n",
         "",

@@ -278,7 +278,7 @@ class Checker:
         self.decisions[approval.id] = decision
         if approval.reduce_only:
             return
-        self._latest, decision.continues = decision, self._entries.continued_by(approval)
+        self._latest, decision.continues = decision, self._entries.continued_by(decision, self)
         self._approved_today[approval.observed_at // NS_PER_DAY] += 1
         most = self.limits["max_orders_per_day"]
         count = self._approved_today[approval.observed_at // NS_PER_DAY]

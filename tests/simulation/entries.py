@@ -13,10 +13,9 @@ from typing import TYPE_CHECKING
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeRequested, TradeWithdrawn
-from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeApproved
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeWithdrawn
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
-from quorum.schemas.events.targets import TargetsStated
 from tests.simulation.accounts import Violation
 from tests.simulation.orders import Decision
 from tests.simulation.sessions import trading_time
@@ -34,8 +33,6 @@ class Entries:
         self.found: list[Violation] = []
         self._book = book
         self._lasts_ns = book.execution.steps * (book.execution.interval_s or book.features.bar_s) * NS_PER_S
-        self._stated_seq = 0
-        """The journal entry of the last target, vote or manual request."""
         self._latest: dict[str, Decision] = {}
         """By instrument, the first approval of its last schedule."""
         self._running: dict[str, Decision] = {}
@@ -45,30 +42,41 @@ class Entries:
         """Return whether an instrument may be waiting for the next step of a schedule."""
         return instrument in self._running and now < self._running[instrument].approval.expires_at
 
-    def continued_by(self, approval: TradeApproved) -> Decision | None:
+    def continued_by(self, decision: Decision, checker: Checker) -> Decision | None:
         """Return the first approval of the schedule that another one continues.
 
         A schedule begins with a limit order, and all its limit orders expire together. So do schedules that one close
-        cuts short; there, an order counts as a new beginning unless the old schedule runs and its target stands.
+        cuts short; there, an order counts as a new beginning unless it keeps the bounds of the running schedule.
         """
-        first = self._latest.get(approval.key)
+        approval, first = decision.approval, self._latest.get(decision.approval.key)
         if not (first and approval.style and approval.side == first.approval.side):
             return None
         if approval.limit_price is None:
             return first
         if approval.expires_at != first.approval.expires_at or self._has_full_length(approval):
             return None
-        is_same = self._stated_seq < first.approval.seq or approval.quantity == first.approval.quantity
-        fits = approval.key in self._running and is_same and approval.max_notional == first.approval.max_notional
+        most, own = ((each.adds_to or 0) + each.quantity for each in (first.approval, approval))
+        fits = approval.key in self._running and own <= most and not any(self._excesses(decision, first, checker))
         return first if fits or self._has_full_length(first.approval) else None
+
+    def _excesses(self, decision: Decision, first: Decision, checker: Checker) -> Iterator[str]:
+        """Yield the bounds of a schedule that an approval goes beyond."""
+        approval, price = decision.approval, first.approval.price
+        most, own = (
+            (each.approval.max_notional or 0) * checker.accounts.rate(approval.key, each.prices)
+            for each in (first, decision)
+        )
+        if own > most * (1 + Decimal("1e-9")):
+            yield "a child has a higher max_notional than the first"
+        chased = (1 if approval.side == "buy" else -1) * ((approval.limit_price or price) - price)
+        if chased > price * Decimal(repr(self._book.execution.max_chase_bps)) * BPS:
+            yield "a limit has followed the market too far"
 
     def _has_full_length(self, approval: TradeApproved) -> bool:
         return trading_time(self._book, approval.observed_at, approval.expires_at) == self._lasts_ns
 
     def process(self, event: Event, checker: Checker) -> None:
         """Process one event after the checker has processed it."""
-        if isinstance(event, TargetsStated | ConsensusReached | TradeRequested):
-            self._stated_seq = event.seq
         if self._book.execution.style != "market" or self._book.execution.route:
             self._running = {name: each for name, each in self._running.items() if not _ends(event, each, checker)}
             self.found += [Violation("entry", event.observed_at, event.key, t) for t in self._faults(event, checker)]
@@ -89,29 +97,21 @@ class Entries:
             yield from ["a post-only order took liquidity"] if event.liquidity == "taker" else []
 
     def _of_child(self, child: OrderRequested, decision: Decision, checker: Checker) -> Iterator[str]:
-        first, side = decision.first.approval, 1 if child.side == "buy" else -1
+        first = decision.first.approval
         [instrument] = [each for each in self._book.instruments if each.id == child.instrument]
         if self._running.get(child.key) is not decision.first:
             yield "a child was sent after its schedule had to end"
         if child.quantity % instrument.lot_size or child.max_notional != decision.approval.max_notional:
             yield "a child is off the lot size, or has another max_notional than its approval"
-        most, own = (
-            (each.approval.max_notional or 0) * checker.accounts.rate(child.key, each.prices)
-            for each in (decision.first, decision)
-        )
-        if own > most * (1 + Decimal("1e-9")):
-            yield "a child has a higher max_notional than the first"
+        yield from self._excesses(decision, decision.first, checker)
+        if child.limit_price != (decision.approval.limit_price or decision.approval.collar_price):
+            yield "a child has another limit than its approval"
         if child.limit_price is None:
             return
         if child.quantity * child.limit_price * instrument.multiplier < instrument.min_notional:
             yield "a child is below the minimum notional"
         if child.limit_price == decision.approval.collar_price:  # it stands for a market order
             return
-        if (
-            side * (child.limit_price - first.price)
-            > first.price * Decimal(repr(self._book.execution.max_chase_bps)) * BPS
-        ):
-            yield "a limit has followed the market too far"
         if not child.expires_at or trading_time(self._book, first.observed_at, child.expires_at) > self._lasts_ns:
             yield "a limit outlasts its schedule"
 

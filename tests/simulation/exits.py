@@ -48,6 +48,7 @@ def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[s
     entries = [each for each in orders if (each.request.role, each.request.side) == ("entry", event.side)]
     stops = [each for each in orders if each.request.role == "stop" and each.left and each.cancel_at is None]
     held += sum(each.left for each in entries)
+    lot = next(each.lot_size for each in book.instruments if each.id == event.key)  # a split may round one away
     if book.strategy.is_hosted and book.strategy.rule != "ema_cross":
         has_stop = event.stop_price or event.stop_distance or not book.strategy.stop_atr
     else:
@@ -58,7 +59,7 @@ def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[s
         adds = {each.first for each in stops if each.first and each.first.approval.proposal in checker.gain_adds}
         if len(adds | {checker.decisions[event.id].first}) > book.exits.max_adds:
             yield "a position has more adds than max_adds"
-    elif checker.has_one_size and entries[-1].filled == entries[-1].request.quantity:
+    elif checker.has_one_size and entries[-1].filled == entries[-1].request.quantity and event.quantity > lot:
         exits = (each for each in orders if each.request.role == "exit" and not each.request.exit_kind)
         if not any(fill.seq > entries[-1].request.seq for each in exits for fill in each.fills):  # despite its cancel
             yield "a position grows although its entry was complete"

@@ -90,6 +90,7 @@ class Intents:
             call.voted_at = event.observed_at
             self._turn(event.observed_at, call)
         elif isinstance(event, TradeProposed):
+            self._turn(event.observed_at, self._calls[event.instrument])  # a veto may have expired between two bars
             self._calls[event.instrument].free_bars = 0
         elif isinstance(event, ConfirmationRequested) or (isinstance(event, TradeApproved) and not event.reduce_only):
             self._calls[event.instrument].answered = True

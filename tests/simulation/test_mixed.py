@@ -29,6 +29,8 @@ FOUND_FAULTS = {
     1_165: "a stop entry cites the routes of the other side",
     1_423: "an exit manages a position that no goal wants",
     1_444: "the next slice of a rebalance joins the last one's schedule",
+    2_149: "a fill is sold again because its weights have expired",
+    2_293: "new limits bring back a weight from before the last vote",
 }
 FOUND_WITHOUT_VOTERS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_205, 1_484, 1_503, 1_655, 1_760, 1_780, 2_139
 

@@ -38,7 +38,7 @@ from quorum.schemas.events.control import (
     TradeRequested,
     UnlockRequested,
 )
-from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.schemas.events.market import SeriesPublished, TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
 from quorum.schemas.events.texts import NewsPublished
@@ -313,14 +313,16 @@ def test_the_preview_of_a_change_says_whether_a_position_stays(change: dict[str,
         assert [line.split()[0] for line in effects(rig.log, book, changed) if "a position of" in line] == [verb]
 
 
-def test_the_preview_of_a_change_mentions_limit_exits() -> None:
+def test_a_change_leaves_a_limit_exit_working() -> None:
     code = rule_file("return [Want(1.0, stop=900), Want(FLAT, limit=1100)]")
     trust(code)
     book = rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})
     with running(book) as rig:
-        for has_exit in (False, True):
-            assert ("limit exits" in "".join(effects(rig.log, book, replace(book, cash=2 * book.cash)))) == has_exit
-            rig.trade(6, 1_000)
+        rig.trade(6, 1_000)
+        rig.apply(replace(book, cash=2 * book.cash))
+        rig.trade(6, 1_000)
+        assert [each.role for each in rig.events(OrderRequested)] == ["stop", "entry", "exit"]
+        assert not rig.events(CancelRequested)
 
 
 def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureFixture[str]) -> None:

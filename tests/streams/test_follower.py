@@ -69,6 +69,18 @@ def test_a_lost_answer_is_repeated_and_is_part_of_the_next() -> None:
     assert "entry" in orders(book.send(bar(2, 100.1)))
 
 
+def test_a_target_that_is_under_way_is_not_stated_again() -> None:
+    book = LiveBook(rule_book(ABOVE_100, (BTC, ETH)))
+    book.record(bar(1, 100.1))
+    first = book.answers()
+    book.record(bar(1, 100.1, key=ETH))
+    assert book.answers() == []
+    book.send(*first)
+    assert [x.instrument for each in all_of(TargetsStated, book.journal) for x in each.targets] == [BTC, ETH]
+    book.restart_strategy()
+    assert book.answers() == []
+
+
 def test_a_merged_answer_keeps_a_stop_that_was_stated_once() -> None:
     book = LiveBook(rule_book(rule_file("return 1.0 if last else Want(0.5, stop=95)")))
     book.record(bar(1, 100.0), bar(2, 100.0))

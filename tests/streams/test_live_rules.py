@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.changes import differences
 from quorum.archive.reader.archive import open_archive
+from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.code import Code

@@ -164,7 +164,7 @@ def test_resent_events_change_no_counter(book: Book) -> None:
 def crashed(book: Book) -> BookHost:
     """Return a book whose market has fallen by a fifth in a minute, as a restart finds it."""
     host = BookHost(book.name, book)
-    entries: Sequence[Event] = [clock(0), bar(1, 100.0), bar(2, 100.0), bar(3, 80.0)]
+    entries: Sequence[Event] = [clock(0), bar(1, 100.0), bar(2, 100.0), bar(3, 80.0), clock(3)]
     host.feed([msgspec.structs.replace(event, book=book.name, seq=i) for i, event in enumerate(entries, 1)])
     return host
 
@@ -176,7 +176,7 @@ def test_exports_an_open_breaker_after_a_restart() -> None:
     meter.caught_up([host])
     assert value("quorum_breaker_open", book=book.name, key=BTC, rule="flash_move") == 1
     assert value("quorum_book_position", book=book.name, instrument=ETH) == 0
-    assert value("quorum_desk_seq", book=book.name) == 4
+    assert value("quorum_desk_seq", book=book.name) == 5
     assert value("quorum_book_stopped", book=book.name) == 0
     host.running.desk = Desk(book)
     meter.caught_up([host])

@@ -45,7 +45,7 @@ def test_every_role_runs_once_and_only_desks_more_often(roles: tuple[Role, ...],
 
 
 @pytest.mark.parametrize(
-    ("books", "cores", "count"), [(200, 1, 1), (1, 2, 2), (200, 2, 3), (0, 64, 4), (50, 64, 4), (51, 64, 5)]
+    ("books", "cores", "count"), [(200, 1, 1), (1, 2, 2), (200, 2, 3), (0, 64, 5), (50, 64, 5), (51, 64, 6)]
 )
 def test_processes_follow_cores_and_books(books: int, cores: int, count: int) -> None:
     assert useful_processes(ROLES, books, cores) == count

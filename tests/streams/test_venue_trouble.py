@@ -29,7 +29,8 @@ from tests.executor.test_without_log import cut_off
 from tests.schemas.samples import full
 from tests.streams.test_overview import event, processed
 
-ORDER = event(OrderRequested, 5, role="entry")
+APPROVAL = event(TradeApproved, 5, quantity=Decimal(1), request=full(TradeRequested).id)
+ORDER = event(OrderRequested, 5, role="entry", approval=APPROVAL.id, protects="")
 
 
 def log_with(monkeypatch: pytest.MonkeyPatch, problem: str, answer: type[OrderAnswer] = OrderAccepted) -> MagicMock:
@@ -42,7 +43,7 @@ def log_with(monkeypatch: pytest.MonkeyPatch, problem: str, answer: type[OrderAn
         overview.apply(each)
     watcher = Mock(overview=overview, follow=lambda _: overview.apply(event(answer, 6, order=ORDER.id)))
     event_log.watcher().__enter__.return_value = watcher
-    event_log.newest.return_value = [[event(TradeApproved, 5, quantity=Decimal(1)), ORDER]]
+    event_log.newest.return_value = [[APPROVAL, ORDER]]
     return event_log
 
 

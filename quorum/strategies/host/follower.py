@@ -20,7 +20,6 @@ from quorum.agents.running import RunningBook
 from quorum.agents.settings import strategy_of
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import BookResumed, HistoryGiven
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised
@@ -76,6 +75,8 @@ class Follower:
         self._state = _State()
         self._closed: Closed = []
         self._published_at: dict[str, int] = {}
+        self._under_way = ""
+        """Id of the last answer with targets. The next waits for it, so as not to state them twice."""
         self._is_stopped = False
         if self.running.desk:
             self._start(self.running.desk)
@@ -102,7 +103,8 @@ class Follower:
             if entry.seq == self.seq + 1 and not self.has_ended:
                 try:
                     self._follow(entry)
-                except StoppedError:  # the desk reports it
+                except Exception:  # it must not stop other books. The desk fails too, or finds the strategy silent
+                    log.exception("strategy stopped", extra={"book": self.running.name, "seq": entry.seq})
                     self._is_stopped = True
                 self.seq = entry.seq
 
@@ -116,6 +118,10 @@ class Follower:
         self._published_at = {id: at for id, at in self._published_at.items() if desk.now < at + REPEAT_NS}
         found: list[Event] = []
         for answer in (each for each in state.owed if each.id not in self._published_at):
+            if type(answer) is TargetsStated:
+                if self._under_way in self._published_at:
+                    continue
+                self._under_way = answer.id if answer.targets else ""
             self._published_at[answer.id] = desk.now
             more = {"bars_needed": self._bars_needed()} if desk.began_at and type(answer) is TargetsStated else {}
             found.append(replace(answer, book=desk.book.name, observed_at=max(now, answer.occurred_at), **more))
@@ -170,10 +176,13 @@ class Follower:
         """Take note of an answer in the journal. It may be that of an earlier process."""
         state = self._state
         state.owed = [each for each in state.owed if (each.id, type(each)) != (entry.id, type(entry))]
+        self._published_at.pop(entry.id, None)
         if type(entry) is not TargetsStated or not (is_accepted and desk.book.strategy.is_hosted):
             return
         if entry.saw == desk.answers.saw and (differing := state.statements.confirm(entry)):
             self._differ(desk, entry, differing[0])
+        elif entry.targets and any(type(each) is TargetsStated for each in state.owed):
+            self._owe_answer(desk)  # without the targets that have just arrived
 
     def _differ(self, desk: Desk, entry: TargetsStated, instrument: str) -> None:
         self._fail(

@@ -92,7 +92,7 @@ class Child(Part):
     def _started(self) -> Iterator[tuple[subprocess.Popen[bytes], Connection]]:
         pipe, theirs = Pipe()
         # Terminals and systemd signal all processes. The child inherits this thread's mask, from its first moment.
-        signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
+        mask = signal.pthread_sigmask(signal.SIG_BLOCK, SIGNALS)
         with theirs:
             process = subprocess.Popen(  # noqa: S603 - our own module
                 [sys.executable, "-P", "-c", f"from {__name__} import main; main({theirs.fileno()})", self._name],
@@ -100,6 +100,7 @@ class Child(Part):
                 stdin=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
             )
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
         log.info("process started", extra={"part": self._name, "pid": process.pid})
         with process, pipe:
             try:

@@ -11,7 +11,7 @@ from quorum.agents.common.money import CONTEXT
 from quorum.agents.consensus import voting
 from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import authors, progress
+from quorum.agents.goals import authors, progress, restating
 from quorum.agents.ingestion import indicators, texts
 from quorum.agents.memory import lessons
 from quorum.agents.orders import requests
@@ -89,6 +89,7 @@ def _adapt_holding(desk: Desk, holding: Holding, old: Book) -> None:
     requests.cancel_entries(desk, holding, "new settings")
     permits.end_all(desk, holding, "new settings")
     progress.size_again(holding)
+    restating.round_legs(desk, holding)
     # The timetable imposes its constraints again at the next decision. A roll that has begun is not undone.
     lasting = (*_LASTING, EXPIRING) if holding.instrument.roll_to else _LASTING
     holding.constraints = {

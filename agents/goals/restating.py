@@ -8,7 +8,7 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.common.actions import new_level, new_lots, per_new_share, with_levels
-from quorum.agents.common.money import exact, plain, to_tick
+from quorum.agents.common.money import exact, level_on_tick, plain, to_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.adoption import size_trims
 from quorum.agents.goals.sizer import kept, whole_lots
@@ -43,6 +43,15 @@ def move_to_listing(old: Holding, new: Holding) -> None:
     """Hand the goal of a routed symbol to another of its listings."""
     new.goal, new.ending, old.goal = old.goal, old.ending, Goal()
     old.lead.routed_to, new.goal.sized_at = old.listings.index(new), 0
+
+
+def round_legs(desk: Desk, holding: Holding) -> None:
+    """Put the prices that a goal waits for on a new tick size. None becomes easier to reach."""
+    goal, tick = holding.goal, holding.instrument.at(desk.now).tick_size
+    for leg in (*goal.adds, *goal.reached):
+        leg.limit, leg.trigger = level_on_tick(leg.limit, tick, -leg.side), level_on_tick(leg.trigger, tick, leg.side)
+    for leg in goal.trims:
+        leg.limit = level_on_tick(leg.limit, tick, leg.side)
 
 
 def begin_roll(holding: Holding) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.money import level_on_tick
+from quorum.agents.common.money import distance_on_tick, level_on_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
@@ -89,8 +89,10 @@ def place_protection(
     replaces: str = "",
 ) -> None:
     """Request the stop or the take-profit of an entry."""
-    lot, price = holding.orders.lots[entry], level.price
-    if kind and price and (tick := holding.instrument.at(desk.now).tick_size) and price % tick:  # the tick has changed
+    lot, price, distance = holding.orders.lots[entry], level.price, None if level.percent else level.distance
+    tick = holding.instrument.at(desk.now).tick_size
+    if tick and (price or distance or tick) % tick:  # the tick has changed
+        distance = distance_on_tick(distance, tick)
         price = level_on_tick(price, tick, -lot.side if role == "stop" else lot.side)
     request = desk.emit(
         OrderRequested,
@@ -103,7 +105,7 @@ def place_protection(
         role=role,
         approval=lot.approval,
         trigger_price=price,
-        trigger_distance=None if level.percent else level.distance,
+        trigger_distance=distance,
         trigger_pct=level.percent,
         protects=entry,
         reduce_only=True,

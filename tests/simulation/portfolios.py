@@ -18,7 +18,14 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import ConsensusSettings, ModelSettings
 from quorum.schemas.book.exits import ExitSettings
-from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import (
+    ConfirmationRequested,
+    ConsensusFailed,
+    ConsensusReached,
+    TradeApproved,
+    TradeProposed,
+    TradeRejected,
+)
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
 from tests.simulation.accounts import ZERO
@@ -85,15 +92,22 @@ class Weights:
         self._votes: dict[str, ConsensusReached] = {}
         self._proposals: set[str] = set()
         self._asked: set[str] = set()
+        self._with_person: dict[str, str] = {}
+        """The instruments that await a confirmation, by proposal."""
         self._manual: set[str] = set()
         self._idle = Counter[str]()
 
-    def faults(self, event: Event) -> Iterator[str]:
+    def faults(self, event: Event) -> Iterator[str]:  # noqa: C901 # one case per event type
         """Yield what is wrong with an event that the checker has just processed."""
         self._asked.update(filter(None, [self._checker.kept_flat_by(event)]))
+        if isinstance(event, ConfirmationRequested) and not event.request:
+            self._with_person[event.proposal] = event.key
+        elif isinstance(event, TradeApproved | TradeRejected):
+            self._with_person.pop(event.proposal, None)
         match event:
             case WeightsWanted():
-                self._weights, self._asked = {name: Decimal(repr(x)) for name, x in event.weights.items()}, set()
+                self._weights = {name: Decimal(repr(x)) for name, x in event.weights.items()}
+                self._asked = set(self._with_person.values())
             case PortfolioScaled():
                 yield from self._of_scale(event)
             case IncreasesProposed():

@@ -31,6 +31,8 @@ FOUND_FAULTS = {
     1_444: "the next slice of a rebalance joins the last one's schedule",
     2_149: "a fill is sold again because its weights have expired",
     2_293: "new limits bring back a weight from before the last vote",
+    4_130: "an add takes its stop from before a new tick size",
+    4_229: "the stop of an unfilled entry is sent again on the old tick size",
 }
 FOUND_WITHOUT_VOTERS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_205, 1_484, 1_503, 1_655, 1_760, 1_780, 2_139
 

@@ -48,12 +48,15 @@ def test_every_documented_rule_trades_and_passes_its_audit(number: int) -> None:
 
 
 def test_code_in_a_run_folder_is_never_run() -> None:
+    Path("rsi.py").write_text(source := RULES[0] + "open('ran', 'w').close()\n")
     replay(HOURS)
-    assert json.loads(Path("runs/rsi/book.json").read_text())["strategy"]["rule"]["source"] == RULES[0]
-    assert "name your copy of that file with --code" in refusal("audit", "runs/rsi")
+    Path("ran").unlink()
+    assert json.loads(Path("runs/rsi/book.json").read_text())["strategy"]["rule"]["source"] == source
+    assert "name your copy with --code" in quorum("audit", "runs/rsi").out
     assert "strategy.rule" in refusal("replay", "runs/rsi/book.json")
     Path("rsi.py").write_text(RULES[0] + "# edited\n")
     assert ", not rsi.py (" in refusal("audit", "runs/rsi", "--code", "rsi.py")
+    assert not Path("ran").exists()
 
 
 @pytest.mark.slow
@@ -81,16 +84,18 @@ def test_a_mistake_in_the_book_is_one_sentence(old: str, new: str, words: str) -
     assert words in refusal("replay", "rsi.yaml")
 
 
-def test_a_failing_rule_ends_the_replay_and_its_audit_with_bar_and_line() -> None:
+def test_a_failing_rule_ends_the_replay_with_bar_and_line() -> None:
     Path("rsi.py").write_text(RULES[0].replace("strength < buy", "1 / (bar.hour - 5) > 0"))
     failed = quorum("replay", "rsi.yaml")
-    assert failed.code == quorum("audit", "runs/rsi", "--code", "rsi.py").code == 4
-    assert re.search(r"rsi.py at 2024-01-01 05:01.* UTC: line 8: ZeroDivisionError", failed.err)
+    assert failed.code == 4
+    assert re.search(r"line 8.*ZeroDivisionError.*bar of .* that opened at 2024-01-01 05:00", failed.err, re.DOTALL)
+    assert "it left no summary" in quorum("audit", "runs/rsi", "--code", "rsi.py").out
 
 
 @pytest.mark.slow
 def test_a_run_says_that_an_open_position_was_not_resized() -> None:
-    Path("rsi.py").write_text(RULES[0].replace("return LONG", "return 0.50000001 if last else 0.5"))
+    Path("rsi.py").write_text(RULES[0].replace("return LONG", "return 1 if last else 0.5"))
+    Path("rsi.yaml").write_text(BOOK + "risk: {max_orders_per_day: 1}\n")
     assert "wider stops that risk refused (" in str(replay()["caveats"])
 
 
@@ -99,7 +104,7 @@ def test_a_run_says_that_it_warmed_up_for_long_and_that_entries_stayed_small() -
     Path("rsi.py").write_text(RULES[0].replace("buy=30.0", "slow=rsi(500), buy=30.0"))
     Path("rsi.yaml").write_text(BOOK + "venue: {max_volume_pct: 0.01}\n")
     caveats = str(replay()["caveats"])
-    assert re.search(r"warmed up until 2024-01-01 08:21.*of which [1-9]\d* left a smaller.*counts ticks", caveats)
+    assert re.search(r"warmed up until 2024-01-01 08:21.*only in part.*: [1-9].*counts ticks", caveats)
 
 
 def test_a_run_counts_the_shorts_and_the_sizes_that_the_rule_did_not_get() -> None:

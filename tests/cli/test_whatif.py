@@ -66,7 +66,7 @@ def test_a_hosted_model_in_a_forged_book_is_not_called() -> None:
 
 def test_a_runs_own_rule_runs_only_if_it_is_named_or_trusted() -> None:
     Path("always.py").write_text(RULE)
-    assert "First difference: PositionWanted" in succeeds("replay", "run", "--rule", "always.py", "--out", "own")
+    assert "First difference: TargetsStated" in succeeds("replay", "run", "--rule", "always.py", "--out", "own")
     assert "quorum strategy trust" in refusal("replay", "own")
     succeeds("replay", "own", "--rule", "ema_cross")
     succeeds("strategy", "trust", "always.py")

@@ -149,18 +149,26 @@ def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
         )
 
 
-def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
-    """Yield where a run's entries differ from what its rule asked for."""
+def _of_unfilled(book: Book, watch: TradingWatch) -> Iterator[str]:
+    """Yield where the market did not fill a run's entries."""
     if watch.expired:
         yield (
             f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
             " the rule wanted; see venue.max_volume_pct and risk.max_price_age_s."
         )
-    if watch.expired_in_part and book.venue.max_volume_pct is not None and any(x.has_volume for x in book.instruments):
+    if watch.unfinished:
+        yield f"Entries that had filled only in part when they were canceled: {watch.unfinished:,}."
+    has_parts = watch.expired_in_part or watch.unfinished
+    if has_parts and book.venue.max_volume_pct is not None and any(x.has_volume for x in book.instruments):
         yield (
             f"The book fills at most {book.venue.max_volume_pct:g} % of a bar's volume. If the data counts ticks"
             " instead of units, as MetaTrader's does, positions are far too small; give the instrument `volume: ticks`."
         )
+
+
+def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
+    """Yield where a run's entries differ from what its rule asked for."""
+    yield from _of_unfilled(book, watch)
     if watch.not_shorted:
         yield (
             f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}. To allow them, set"

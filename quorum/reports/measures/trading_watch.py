@@ -168,6 +168,8 @@ class TradingWatch:
         """Entries that a limit refused, and refused changes to open positions, by limit or else by reason."""
         self.expired = self.expired_in_part = 0
         """Numbers of entries that expired, and of those among them that had begun to fill."""
+        self.unfinished = 0
+        """Number of entries that had filled only in part when the book canceled them."""
         self.missed = self.crowded_out = 0
         """Numbers of entries that were canceled beyond their stop or target, and that the exposure limit cut."""
         self.capped = self.not_shorted = 0
@@ -191,7 +193,7 @@ class TradingWatch:
         self.actions: dict[str, list[ActionApplied]] = {}
         """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
-        """The order that filled last, by instrument."""
+        """The entry that filled last, by instrument."""
         self._occurred_at: dict[str, int] = {}
         """Times of the fills and payments that are not booked yet. A book may learn of them only when a bar closes."""
         self._refused_from = 0
@@ -232,7 +234,9 @@ class TradingWatch:
             self.holdings[event.instrument].book(event, self._occurred_at.pop(event.cause, at))
             if not self._projection.positions and self._last_fill:
                 self._longest_pause = max(self._longest_pause, at - self._last_fill)
-            self._last_fill, self._filling[event.instrument] = at, event.order
+            self._last_fill, before = at, self._projection.positions.get(event.instrument)
+            if before is None or abs(event.quantity) > abs(before.quantity):
+                self._filling[event.instrument] = event.order
         self._projection.on_position_changed(event)
 
     def on_action_applied(self, event: ActionApplied) -> None:
@@ -247,6 +251,7 @@ class TradingWatch:
         self.missed += event.reason == PASSED
         self.vetoed += event.reason == VETOED
         self.cut_at_fill += event.reason == AT_LIMIT
+        self.unfinished += event.reason != AT_LIMIT and self._filling.get(event.key) == event.order
 
     def on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at

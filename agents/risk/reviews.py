@@ -35,7 +35,7 @@ def scale_again(desk: Desk) -> None:
     weights = {x.name: leg.size for x, each in stated.items() for leg in each.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)
     for holding, each in stated.items():
-        rescale(holding.trading, each, min(each.scale, scale))  # higher limits wait for new weights
+        rescale(holding.trading, each, scale)
 
 
 def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool:

@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import ConsensusSettings, ModelSettings
 from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.events.control import RulesChanged
 from quorum.schemas.events.decisions import (
     ConfirmationRequested,
     ConsensusFailed,
@@ -89,6 +90,8 @@ class Weights:
     def __init__(self, checker: Checker) -> None:
         self._checker, self._instruments = checker, {each.id: each for each in checker.book.instruments}
         self._weights: dict[str, Decimal] = {}
+        self._scale = self._regained = Decimal(1)
+        """The factor of the last weights, and by how much higher limits have since let their increases grow."""
         self._votes: dict[str, ConsensusReached] = {}
         self._proposals: set[str] = set()
         self._asked: set[str] = set()
@@ -110,6 +113,8 @@ class Weights:
                 self._asked = set(self._with_person.values())
             case PortfolioScaled():
                 yield from self._of_scale(event)
+            case RulesChanged() if any(self._weights.values()):
+                self._regain()
             case IncreasesProposed():
                 self._asked |= event.quantities.keys()
             case ConsensusReached():
@@ -129,7 +134,13 @@ class Weights:
         vote, lifetime = self._votes.get(failure.key), self._checker.book.strategy.bias_ttl_min * NS_PER_MIN
         return vote is not None and failure.observed_at >= vote.observed_at + lifetime
 
+    def _regain(self) -> None:
+        sizes, limits = [100 * abs(x) for x in self._weights.values()], self._checker.limits
+        position, exposure = limits["max_position_pct"] or ZERO, limits["max_exposure_pct"] or ZERO
+        self._regained = max(Decimal(1), min(1 / self._scale, position / max(sizes), exposure / sum(sizes)))
+
     def _of_scale(self, event: PortfolioScaled) -> Iterator[str]:
+        self._scale, self._regained = Decimal(repr(event.scale)), Decimal(1)
         self._weights = {name: x * Decimal(repr(event.scale)) for name, x in self._weights.items()}
         sizes = [ZERO, *map(abs, self._weights.values())]
         net = abs(sum(self._weights.values(), ZERO))
@@ -171,7 +182,7 @@ class Weights:
         if event.reduce_only:
             if (max(-side * held - event.quantity, ZERO) / lot + 1) * SLACK <= -side * wanted:
                 yield f"a reduction of {event.quantity} from {held} goes below the {wanted:.2f} lots that are wanted"
-        elif (max(side * held, ZERO) + event.quantity) / lot > side * wanted * SLACK:
+        elif (max(side * held, ZERO) + event.quantity) / lot > side * wanted * self._regained * SLACK:
             yield f"an increase of {event.quantity} from {held} goes above the {wanted:.2f} lots that are wanted"
         elif self._is_voted_down(name, side, event.observed_at):
             yield "an increase goes against the vote"

@@ -263,7 +263,8 @@ def test_instrument_names_do_not_change_fills_in_a_joint_crash() -> None:
 def test_a_pause_at_noon_does_not_undo_an_entry_filled_at_midnight() -> None:
     names, noon = ("A/USD@x", "B/USD@x"), START + 3 * NS_PER_DAY + NS_PER_DAY // 2
     command: dict[str, Any] = {"key": "days", "occurred_at": noon, "observed_at": noon, "operator": "ann"}
-    paused = market(names, (BookPaused(id="p", **command), BookResumed(id="r", **command)))
+    later = command | {"observed_at": noon + 1}  # within one moment, the two would cancel out
+    paused = market(names, (BookPaused(id="p", **command), BookResumed(id="r", **later)))
     assert any(isinstance(event, CancelRequested) for event in paused.events)
     assert story(paused, names) == story(market(names), names)
 

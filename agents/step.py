@@ -5,7 +5,7 @@
     a clock tick ─▶ decide:  consensus ─▶ breakers ─▶ goals ─▶ exits and stops ─▶ risk ─▶ entries
 
 Inputs only change the state, and note which instruments they concern. A clock tick ends their moment, and only then
-are orders placed and canceled. So the order of the inputs within a moment makes no difference, and after an outage
+are orders placed and canceled. So the bars of one moment are decided together, and after an outage
 the book trades once, towards its newest goals. `desk.due` says when the host must journal the next tick.
 """
 

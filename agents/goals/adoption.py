@@ -5,34 +5,65 @@ from __future__ import annotations
 from decimal import Decimal
 from operator import attrgetter
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from quorum.agents.common.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.sizer import is_too_small, kept, size_entries, whole_lots
 from quorum.agents.state.trading import Author, Goal, SizedLeg, Statement
 from quorum.schemas.events.targets import Leg, Levels, Target
+from quorum.schemas.fields import MIN_PRICE
 
 SAME = 1e-9
 """Sizes that differ by less are the same."""
+PERCENTS = 100 * MIN_PRICE, 99.999999
+"""The least and the greatest distance of a level that lies below the price, in percent."""
 _SIZE = attrgetter("size")
 
 
 def contradiction(legs: tuple[Leg, ...]) -> str:
     """Return why some legs are no valid target, or an empty string."""
-    if any(leg.reduces and (leg.trigger or not leg.limit) for leg in legs):
-        return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
-    if len(legs) == 1:
-        return ""
+    for leg in legs:
+        if (leg.reduces and not leg.limit) or (leg.trigger and (leg.reduces or not leg.size)):
+            return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
+        if leg.levels and (problem := _wrong_levels(leg.levels, leg.size)):
+            return problem
+    return _wrong_together(legs) if len(legs) > 1 else ""
+
+
+def _wrong_together(legs: tuple[Leg, ...]) -> str:
     now, sizes = [leg for leg in legs if not (leg.limit or leg.trigger)], [leg.size for leg in legs]
     if len(now) > 1:
         return "two positions to hold now; give all but one a `limit` or a `trigger`"
     if now and not now[0].size:
         return "FLAT beside other orders; give it a `limit`, or return it alone"
-    if legs and min(sizes) < 0.0 < max(sizes) and not all(leg.trigger for leg in legs):
+    if min(sizes) < 0.0 < max(sizes) and not all(leg.trigger for leg in legs):
         return "orders on both sides, which only stop entries can be; give each a `trigger`"
     is_repeated = len(set(sizes)) < len(sizes)
     return "one position twice; each names all that is held at its price, as in 0.25, 0.5" if is_repeated else ""
+
+
+def _wrong_levels(levels: Levels, size: float) -> str:
+    if (levels.stop and levels.stop_pct) or (levels.take_profit and levels.take_profit_pct):
+        return "a level both as a price and in percent; give one of them"
+    least, most = PERCENTS
+    for name, highest in ("stop_pct", most), ("trail_pct", most), ("take_profit_pct", most if size < 0.0 else 10_000):
+        if (percent := getattr(levels, name)) and not least <= percent <= highest:
+            return f"a {name} of {percent:g}; give one from {least:g} to {highest}"
+    return ""
+
+
+def with_levels_of(earlier: Target, target: Target) -> Target:
+    """Return a target with the levels that it leaves as they are, for a goal that has not followed the earlier one."""
+    legs = (leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size))
+    if (source := min(legs, key=lambda leg: (bool(leg.limit or leg.trigger), abs(leg.size)), default=None)) is None:
+        return target
+
+    def completed(leg: Leg) -> Leg:
+        is_heir = (leg.size * source.size > 0.0 and not leg.reduces) if leg.size else leg.limit
+        return replace(leg, levels=(leg.levels or Levels()).over(source.levels)) if is_heir else leg
+
+    return replace(target, legs=tuple(map(completed, target.legs)))
 
 
 def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, author: Author = "strategy") -> None:
@@ -47,6 +78,8 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
             _keep_entering(holding, old.now)
         elif leg.size:
             _hold_fraction(desk, holding, target, leg, old)
+    if len(resting) == len(target.legs):
+        _go_on_reducing(holding, old)
     if resting:
         _rest(desk, holding, resting, old)
     if holding.trade and holding.trade.rolled and holding.goal.most:  # to keep it, the roll must still enter
@@ -64,8 +97,23 @@ def _begin_goal(holding: Holding, goal: Goal) -> Goal:
         goal.levels, goal.new_levels = old.levels, old.new_levels
     if trade and trade.side != goal.side and not holding.position.quantity:  # it is between two futures contracts
         holding.trade = None
+    if trade and (old.unit, goal.unit) == ("weight", "fraction"):  # what is held counts as a full position
+        trade.size = 1.0
     goal.most, goal.timed_side = kept(holding, goal.side)[1], goal.side
     return old
+
+
+def _go_on_reducing(holding: Holding, old: Goal) -> None:
+    """Keep an exit that is still to be done. A target whose legs all wait for a price does not take it back."""
+    goal, trade = holding.goal, holding.trade
+    if goal.side == old.side and old.now and old.now.quantity == old.most < goal.most:
+        goal.most, goal.now = old.most, old.now
+    elif trade and old.target and not (trade.rolled or trade.ended_by) and _has_left(old.target, trade.side):
+        trade.ended_by, goal.most = "target", ZERO
+
+
+def _has_left(target: Target, side: int) -> bool:
+    return any(leg.size * side <= 0.0 and not (leg.limit or leg.trigger) for leg in target.legs)
 
 
 def _side_of(holding: Holding, legs: tuple[Leg, ...]) -> int:
@@ -144,6 +192,8 @@ def _keep_entering(holding: Holding, before: SizedLeg | None) -> None:
     is_repeated = leg and before and not leg.is_firm and (leg.key, leg.levels) == (before.key, before.levels)
     if is_repeated and any(x.terms.role == "entry" and not x.is_canceling for x in holding.orders.working.values()):
         holding.goal.now = before
+    elif leg and before and is_repeated:  # or it would never get to cross the spread
+        leg.schedule = before.schedule
 
 
 def rescale(holding: Holding, stated: Statement, scale: float) -> None:

@@ -9,13 +9,14 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO
+from quorum.agents.common.money import ZERO, exact
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
-from quorum.agents.goals.adoption import adopt, contradiction
+from quorum.agents.goals.adoption import adopt, contradiction, with_levels_of
+from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
 from quorum.agents.goals.sizer import kept
 from quorum.agents.state.trading import Statement
@@ -25,7 +26,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
 from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.rollout import ModelStageChanged
-from quorum.schemas.events.targets import Leg, Target, TargetsStated, Unit
+from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated, Unit
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 LATE_BARS = 2
@@ -52,7 +53,8 @@ def _out_of_turn(desk: Desk, event: TargetsStated) -> str:
         return "they name a bar or a journal entry of the future"
     if event.epoch < last.epoch:
         return f"a producer with the epoch {last.epoch} has taken over"
-    is_older = event.saw <= last.saw if event.saw else event.bar_end < last.bar_end
+    bar_ends = (last.bar_ends.get(each.instrument, 0) for each in event.targets)
+    is_older = event.saw <= last.saw if event.saw else event.bar_end < max(bar_ends, default=0)
     return "a newer answer or new settings have replaced them" if is_older else ""
 
 
@@ -72,16 +74,30 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
 def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
     """Remember each target of an answer, with its sizes multiplied by `scale`. All are sized on the same equity."""
     answers = desk.answers
-    answers.saw, answers.bar_end = event.saw or answers.saw, event.bar_end or answers.bar_end
-    answers.epoch = event.epoch
+    answers.saw, answers.epoch = event.saw or answers.saw, event.epoch
     for target in event.targets:
         holding = desk.holdings[target.instrument].trading
         stated = Statement(_unless_overtaken(desk, holding, event, target), event.id, event.unit, scale)
-        stated.tolerance_pct = event.tolerance_pct or 0.0
-        state(desk, holding, stated, equity)
-        if not event.saw and holding.clock.age(event.bar_end, desk.now) > LATE_BARS * desk.bar_s * NS_PER_S:
-            desk.alert("warning", f"{holding.name}: a target is over two bars old, and can only reduce", holding.name)
-            withdraw_entries(holding)
+        stated.tolerance_pct, answers.bar_ends[target.instrument] = event.tolerance_pct or 0.0, event.bar_end
+        if event.saw or holding.clock.age(event.bar_end, desk.now) <= LATE_BARS * desk.bar_s * NS_PER_S:
+            state(desk, holding, stated, equity)
+        else:
+            _state_late(desk, holding, stated, equity)
+
+
+def _state_late(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
+    """Follow a late target as far as it reduces the position or tightens its stop."""
+    trade = holding.trade
+
+    def careful(leg: Leg) -> Leg:
+        stop = leg.levels.stop if leg.levels else None
+        is_nearer = stop and trade and tightest(trade.side, trade.stop, exact(stop)) != trade.stop
+        return replace(leg, levels=Levels(stop=stop) if is_nearer else None)
+
+    stated.target = replace(stated.target, legs=tuple(map(careful, stated.target.legs)))
+    state(desk, holding, stated, equity)
+    withdraw_entries(holding)
+    desk.alert("warning", f"{holding.name}: a target is over two bars old, and can only reduce", holding.name)
 
 
 def _unless_overtaken(desk: Desk, holding: Holding, event: TargetsStated, target: Target) -> Target:
@@ -109,6 +125,8 @@ def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> N
         adopt(desk, holding, stated, equity)
     else:
         desk.touch(holding)
+    if before and before.side == stated.side and not before.is_spent:  # in case it becomes the goal again
+        stated.target = with_levels_of(before.target, stated.target)
 
 
 def withdraw_entries(holding: Holding) -> None:

@@ -185,9 +185,10 @@ class Answers(Struct):
     """How far the strategy has answered."""
 
     saw: int = 0
-    """This field and the next two are those of its newest `TargetsStated`."""
-    bar_end: int = 0
+    """This field and the next are those of its newest `TargetsStated`."""
     epoch: int = 0
+    bar_ends: dict[str, int] = {}
+    """By instrument, the bar that another program had seen when it last stated its target."""
     bar_seq: int = 0
     """In a live book: the last journal entry that has closed a bar."""
     unanswered: dict[str, tuple[int, int]] = {}

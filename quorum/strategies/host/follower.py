@@ -71,6 +71,8 @@ class Follower:
         self.running, self.seq = RunningBook(name, book), 0
         self.host: Host | None = None
         """None while the book has no settings, or its code cannot be loaded."""
+        self._earlier: Host | None = None
+        """The host before, until new code has loaded and taken over from it."""
         self._load, self._objection = load or live(book.code if book else ()), objection
         self._state = _State()
         self._closed: Closed = []
@@ -143,7 +145,7 @@ class Follower:
         elif desk.closed:
             holding = desk.holdings[entry.key]
             self._closed += [(holding, bar) for bar in desk.closed]
-            # The host waits for the other bars of a live feed. Those without any delay share one time instead.
+            # The host waits for the other bars of a live feed. Archived bars are grouped by their time.
             if holding.market.bar_delay or holding.market.forming or len(self._closed) >= len(desk.listed):
                 self._ask(desk)
         if self.host and self.host.due <= desk.now and not self._closed:
@@ -195,10 +197,12 @@ class Follower:
 
     def _start(self, desk: Desk) -> None:
         """Load the code of a desk's settings. It continues from the code before, as far as that still applies."""
-        before, self.host = self.host, None
+        before = self._earlier = self.host or self._earlier
+        self.host = None
         try:
             if not (problem := self._objection(desk.book)):
                 self.host = before.continued(desk) if before else Host(desk, self._load)
+                self._earlier = None
                 return
         except Exception as error:  # noqa: BLE001 - whatever the file raises
             problem = self._logged(error)

@@ -6,10 +6,13 @@ and it depends only on the journal, not on which answers were published, lost or
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec import Struct
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
+from quorum.agents.goals.adoption import with_levels_of
 from quorum.schemas.events.targets import Target, TargetsStated, Unit
 
 MAX_UNCONFIRMED = 10_000
@@ -23,6 +26,9 @@ class Statements(Struct):
     """By instrument: the journal entry after which its target was stated, and that target."""
     unsent: dict[str, int] = {}
     """The instruments whose target the journal lacks, each with the entry from which answers contain it."""
+    ahead: dict[str, tuple[int, Target]] = {}
+    """Like `newest`, for an unsent trade at the market after which the strategy has only stated legs that wait for a
+    price. Those keep whatever is held, so they cannot replace it."""
     unconfirmed: dict[int, tuple[Target, ...]] = {}
     """The targets of each answer, by the entry that it saw."""
     unit: Unit = "fraction"
@@ -33,13 +39,17 @@ class Statements(Struct):
         self.unit, self.tolerance_pct = stated.unit, stated.tolerance_pct
         for target in stated.targets:
             name = target.instrument
-            merged = _with_levels_of(self.newest[name][1], target) if name in self.unsent else target
+            if _trades_now(target):
+                self.ahead.pop(name, None)
+            elif name in self.unsent and _trades_now(self.newest[name][1]):
+                self.ahead[name] = self.newest[name]
+            merged = with_levels_of(self.newest[name][1], target) if name in self.unsent else target
             self.newest[name], self.unsent[name] = (stated.saw, merged), stated.saw
 
     def answer(self, desk: Desk) -> TargetsStated:
         """Return the answer to the desk's last entry."""
         book, names = desk.book.name, sorted(self.unsent.keys() & desk.holdings.keys())
-        targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *self.newest[name]) for name in names)
+        targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *each) for each in self._of(names))
         if len(self.unconfirmed) > MAX_UNCONFIRMED:
             del self.unconfirmed[next(iter(self.unconfirmed))]
         return TargetsStated(
@@ -54,6 +64,9 @@ class Statements(Struct):
             tolerance_pct=self.tolerance_pct if targets else None,
         )
 
+    def _of(self, names: Iterable[str]) -> list[tuple[int, Target]]:
+        return [each for name in names for each in (self.ahead.get(name), self.newest[name]) if each]
+
     def confirm(self, journaled: TargetsStated) -> list[str]:
         """Take an answer that the desk has accepted. Return the instruments in which ours differs, and restate those.
 
@@ -61,28 +74,19 @@ class Statements(Struct):
         """
         own = self.unconfirmed.get(journaled.saw)
         if own is None:
-            own = tuple(self.newest[name][1] for name, seq in self.unsent.items() if seq <= journaled.saw)
+            own = tuple(x for _, x in self._of(name for name, seq in self.unsent.items() if seq <= journaled.saw))
         ours, theirs = ({(x.instrument, x.legs, x.until) for x in each} for each in (own, journaled.targets))
         is_same_unit = (journaled.unit, journaled.tolerance_pct) == (self.unit, self.tolerance_pct)
         differing = sorted({name for name, _, _ in (ours ^ theirs if is_same_unit else ours | theirs)})
         self.unconfirmed = {saw: each for saw, each in self.unconfirmed.items() if saw > journaled.saw}
         self.unsent = {name: seq for name, seq in self.unsent.items() if seq > journaled.saw}
+        self.ahead = {name: each for name, each in self.ahead.items() if each[0] > journaled.saw}
         self.unsent |= {name: journaled.seq for name in differing if name in self.newest}
         return differing
 
 
-def _with_levels_of(earlier: Target, target: Target) -> Target:
-    """Return a target with the stop and take-profit that it leaves as they are, since the desk may not know them."""
-    held = next((leg for leg in earlier.legs if not (leg.limit or leg.trigger)), None)
-    if held is None or held.levels is None:
-        return target
-    legs = (
-        replace(leg, levels=leg.levels.over(held.levels) if leg.levels else held.levels)
-        if leg.size * held.size > 0.0 and not leg.reduces
-        else leg
-        for leg in target.legs
-    )
-    return replace(target, legs=tuple(legs))
+def _trades_now(target: Target) -> bool:
+    return any(not (leg.limit or leg.trigger) for leg in target.legs)
 
 
 def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:

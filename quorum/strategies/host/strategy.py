@@ -11,6 +11,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
 from quorum.agents.series.define import Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
+from quorum.agents.series.streaming import Bars
 from quorum.agents.settings import strategy_of
 from quorum.agents.timetable import NOT_CURRENT
 from quorum.display.formats import moment
@@ -76,21 +77,30 @@ class StrategyHost:
             asked = self._follow_rolls()
         for period in (closed,) if len(asked) == len(closed) == 1 else inputs.periods(closed, now):
             for bars in (rounds := inputs.rounds(period)):
-                targets, k = [], None
                 try:
                     inputs.update(bars, now)
-                    for timeframe, k, bar in bars:
-                        is_due = timeframe == inputs.timeframe and inputs.indicators.is_member[k]
-                        if is_due and (rule := asked[k]) and (target := rule.answer(bar)) and k not in self._successors:
-                            targets.append(target)
                 except (Exception, SystemExit) as error:
-                    self._locate(error, period, k)
+                    self._locate(error, period, None)
                     raise
-                finally:  # a live book goes on, and these rules count their targets as stated
-                    if targets:
-                        self._state(sorted(targets, key=lambda each: each.instrument), now, journal)
+                self._ask_rules(asked, period, bars, now, journal)
             if self._portfolio and rounds:
                 self._rebalance(self._portfolio, period, now, journal)
+
+    def _ask_rules(self, asked: Sequence[Rule | None], period: Closed, bars: Bars, now: int, journal: Journal) -> None:
+        """Let each rule answer its bar, even after another has failed: a live book goes on, and must miss no exit."""
+        inputs, targets, errors = self.inputs, [], []
+        for timeframe, k, bar in bars:
+            if timeframe == inputs.timeframe and inputs.indicators.is_member[k] and (rule := asked[k]):
+                try:
+                    if (target := rule.answer(bar)) and k not in self._successors:
+                        targets.append(target)
+                except (Exception, SystemExit) as error:  # noqa: BLE001 - raised below
+                    errors.append((error, k))
+        if targets:
+            self._state(sorted(targets, key=lambda each: each.instrument), now, journal)
+        for first, k in errors:
+            self._locate(first, period, k)
+            raise first
 
     def _rebalance(self, portfolio: Portfolio, period: Closed, now: int, journal: Journal) -> None:
         try:

@@ -7,6 +7,7 @@ from typing import Any
 
 import numpy as np
 
+from quorum.agents.goals.adoption import PERCENTS
 from quorum.agents.series.define import REMOVE, Want
 from quorum.schemas.events.targets import Leg, Levels
 from quorum.schemas.fields import MAX_PRICE, MIN_PRICE
@@ -15,7 +16,7 @@ from quorum.strategies.host.errors import AnswerError
 MAX_MINUTES = 10_000_000
 MAX_LEGS = 50
 _PRICE = MIN_PRICE, MAX_PRICE, "a price above 0"
-_PERCENT = 100 * MIN_PRICE, 99.999999, "above 0 and below 100"
+_PERCENT = *PERCENTS, "above 0 and below 100"
 _BOUNDS = {
     "stop": _PRICE,
     "take_profit": _PRICE,

@@ -42,7 +42,7 @@ def test_every_container_starts_with_settings_that_quorum_accepts(security: str,
     for name, spec in pods(tool(*TEMPLATE, "--set", f"kafka.security={security}")).items():
         pod = spec["template"]["spec"]
         for container in pod.get("initContainers", ()):
-            assert [str(file) for file in parse(container["args"])["files"]] == ["/books/rule.py"]
+            assert [str(file) for file in parse(container["args"])["paths"]] == ["/books/rule.py"]
         (container,) = pod["containers"]
         assert kafka_of({each["name"]: each.get("value", "x") for each in container["env"]}).security == security
         if name == "operator":

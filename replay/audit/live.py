@@ -29,7 +29,7 @@ from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import UNREADABLE, decode, encode
-from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError
+from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError, StoppedError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
@@ -112,7 +112,7 @@ def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack) 
     has_other_release = any(span.software not in (None, this_software()) for span in _spans(run))
     try:
         _rerun(run, book, code)
-    except DivergedError as error:
+    except (DivergedError, StoppedError) as error:
         if not has_other_release:
             raise
         doubt = f"the strategy's answers, some of which come from another release ({error})"

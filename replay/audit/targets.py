@@ -115,13 +115,20 @@ class JournaledAnswers:
 
 
 class CheckingFollower(Follower):
-    """Runs a session's code as its host did. `feed` raises DivergedError at an answer that the code does not give."""
+    """Runs a session's code as its host did."""
 
     def __init__(self, name: str, book: Book | None, code: AllowedCode) -> None:
         """Pass `book` if the journal does not contain its settings."""
         self._given: set[Event] = set()
         """The risk file's answers so far. One may reach the journal twice, or after a resume has made it needless."""
         super().__init__(name, book, code.load)
+
+    def feed(self, entries: Iterable[Event]) -> None:
+        """Raise DivergedError at an answer that the code does not give. Unlike a live host, survive no error."""
+        for entry in entries:
+            if not self.has_ended:
+                self._follow(entry)
+                self.seq = entry.seq
 
     def _follow_input(self, desk: Desk, entry: Event, events: Sequence[Event]) -> None:
         is_answer = isinstance(entry, EntryChecked) or (isinstance(entry, HaltRequested) and not entry.is_failure)

@@ -305,3 +305,17 @@ def test_a_book_needs_its_definitions_unless_it_is_written_in_full(
     assert (load_live_book(kept, ()), capsys.readouterr().err) == (full, "")
     load_live_book(user.book, ())
     assert "no definition" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("hour", "calendar"), [("00", "none"), ("15", "XNYS")])
+@pytest.mark.parametrize("together", [True, False])
+def test_ticks_outside_a_calendar_that_daily_bars_suggest_take_it_back(
+    tmp_path: Path, hour: str, calendar: str, together: bool
+) -> None:
+    days, quotes, archive = tmp_path / "days.csv", tmp_path / "quotes.csv", tmp_path / "archive"
+    days.write_text("date,open,high,low,close,volume\n" + "".join(f"2024-03-0{n},9,9,9,9,100\n" for n in range(4, 9)))
+    rows = (f"2024-03-0{n}T{hour}:00:04Z,9,9.01,5,5\n" for n in range(5, 9))
+    quotes.write_text("timestamp,bid,ask,bid_size,ask_size\n" + "".join(rows))
+    for files in [(days, quotes)] if together else [(days,), (quotes,)]:
+        quorum("import", *files, "--instrument", "X/USD@x", "--into", archive)
+    assert definitions_in(str(archive))["X/USD@x"].facts["calendar"].value == calendar

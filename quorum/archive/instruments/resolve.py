@@ -81,7 +81,7 @@ def extended(definition: Definition, sample: Sample) -> Definition | None:
     if definition.basis is None or sample.rank <= definition.basis:
         return None
     if sample.rank[0] > definition.basis[0]:
-        return definition
+        return replace(definition, facts=facts | _unless_ticks_differ(facts, sample))
     extra_days = trading_hours.extra_days(calendar, sample) if calendar else ()
     if extra_days is None or (extra_days and facts["calendar"].origin == "assumed"):
         return None
@@ -222,7 +222,16 @@ def _hours(facts: Facts, sample: Sample | None) -> tuple[Facts, tuple[str, ...]]
     extra_days = trading_hours.extra_days(calendar, sample) if sample else ()
     if extra_days is None and not _is_stated(facts, "calendar"):
         found |= assumed(f"it also trades outside the sessions of {calendar}", calendar=NONE)
-    return found, extra_days or ()
+    return found | (_unless_ticks_differ(facts, sample) if sample else {}), extra_days or ()
+
+
+def _unless_ticks_differ(facts: Facts, sample: Sample) -> Facts:
+    """Take back a calendar that was assumed from the dates of bars, if most ticks lie outside its sessions."""
+    calendar = value_of(facts, "calendar")
+    if not (calendar and len(sample.tick_times)) or _is_known(facts, "calendar"):
+        return {}
+    is_wrong = 2 * trading_hours.share_outside(calendar, sample.tick_times, 0) > 1
+    return assumed(f"most of its ticks lie outside the sessions of {calendar}", calendar=NONE) if is_wrong else {}
 
 
 def _defaults(facts: Facts) -> Facts:

@@ -40,6 +40,8 @@ class Sample:
     prices: Floats
     sizes: Floats
     has_range: Mask
+    tick_times: Ints
+    """When each tick occurred, even if there are bars."""
 
     @property
     def rank(self) -> tuple[int, int]:
@@ -113,10 +115,10 @@ def samples(excerpts: Sequence[pa.Table]) -> dict[str, Sample]:
 
 
 def _sample(rows: pa.Table) -> Sample:
-    lengths, times, *others = (column.to_numpy() for column in rows.columns[1:])
+    lengths, times, prices, sizes, has_range = (column.to_numpy() for column in rows.columns[1:])
     if (lengths == lengths[0]).all() and (times[1:] >= times[:-1]).all():  # as from one file, which needs no copy
-        return Sample(int(lengths[0]), times, *others)
+        return Sample(int(lengths[0]), times, prices, sizes, has_range, times[lengths == 0])
     interval_ns = int(lengths[lengths > 0].min()) if lengths.any() else 0
     own = np.flatnonzero(lengths == interval_ns)
     own = own[times[own].argsort(kind="stable")]
-    return Sample(interval_ns, times[own], *(column[own] for column in others))
+    return Sample(interval_ns, times[own], prices[own], sizes[own], has_range[own], times[lengths == 0])

@@ -80,7 +80,7 @@ def skip(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
     """Apply the quiet ticks from row `lo` on, and return the first row that is not one. `horizon` bounds `hi`."""
     if desk.live_bar[0]:
         return lo
-    kind, instrument, _, occurred_at, observed_at, values = (column[lo:hi] for column in frame.columns)
+    kind, instrument, _, occurred_at, observed_at, values = frame.cut(lo, hi).columns
     prices, gains = np.where(kind == QUOTE, 0.5 * (values[:, 0] + values[:, 1]), values[:, 0]), np.zeros(hi - lo)
     is_loud = kind == BAR
     if most_bps := desk.book.breakers.max_spread_bps:

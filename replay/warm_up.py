@@ -10,6 +10,7 @@ from copy import copy
 from functools import cached_property
 from hashlib import sha256
 from itertools import compress
+from typing import cast
 
 import numpy as np
 from msgspec.structs import replace
@@ -33,6 +34,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.storage.replay_inputs import WarmUp
 from quorum.storage.warm_up_events import tables_of
 from quorum.strategies.host.host import Host
@@ -131,7 +133,7 @@ class Past:
             return events
         for text in texts:
             desk.now, desk.cause, desk.events = text.observed_at, text.id, []
-            vet(desk, text)
+            vet(desk, cast("TweetPosted | NewsPublished", text))
             events += text, *desk.events
         return events
 

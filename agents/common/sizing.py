@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from quorum.schemas.book.risk import RiskSettings
-from quorum.schemas.events.decisions import Target
 
 SCALINGS = ("conviction", "confidence_threshold", "fraction")
 """Clamps that follow from the signal and not from a limit."""
@@ -13,7 +12,7 @@ close."""
 
 LEAST_MOVE_TICKS = 0.1
 """A price that moves less per bar stands still. That suggests a halt or a stuck feed rather than a safe market."""
-SIDE_OF: dict[Target, int] = {"long": 1, "short": -1, "flat": 0}
+SIDE_OF: dict[str, int] = {"long": 1, "short": -1, "flat": 0}
 
 
 def fill_timeout_s(limits: RiskSettings, bar_s: int) -> int:

@@ -11,9 +11,8 @@ from msgspec import field
 
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.snapshot import NEVER, Timed
-from quorum.agents.state.trading import Ending
 from quorum.schemas.book.lessons import Conditions
-from quorum.schemas.events.lessons import LessonProposed
+from quorum.schemas.events.lessons import Ending, LessonProposed
 from quorum.schemas.events.trades import Direction, Situation
 from quorum.schemas.fields import Regime
 

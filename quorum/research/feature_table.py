@@ -38,5 +38,5 @@ class FeatureRows:
         rows = ((*bar, *playback.values(bar)) for bar in playback.play(archive.frames(), archive.corporate_actions()))
         with as_book_error(self._file):
             table = np.fromiter(rows, np.dtype((np.float64, len(Bar._fields) + len(self.names))))
-        complete: Floats = table[~np.isnan(table).any(axis=1)]
+        complete: Floats = table[~np.isnan(table).any(axis=1)].view(np.float64)
         return complete

@@ -61,9 +61,9 @@ def with_daily_limit(book: Book) -> Book:
     return msgspec.structs.replace(book, breakers=msgspec.structs.replace(book.breakers, max_daily_loss_pct=limit))
 
 
-def test_the_state_at_200_random_moments_equals_a_replay(client: httpx2.Client, book: str, run: Path) -> None:
+def test_the_state_at_300_random_moments_equals_a_replay(client: httpx2.Client, book: str, run: Path) -> None:
     journal, desk, busy = journal_of(run), Desk(with_daily_limit(RunDir(run).book())), 0
-    moments = {entry.seq for entry in Random(1).sample(journal, 200)}
+    moments = {entry.seq for entry in Random(1).sample(journal, 300)}
     for entry in journal:
         step(desk, entry)
         if entry.seq in moments:

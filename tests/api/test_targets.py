@@ -84,7 +84,7 @@ def test_the_documented_program_trades_once_and_passes_the_audit(live: Live, tmp
         assert b'"accepted"' in live.during(lambda: subprocess.check_output(["/bin/sh", "-ec", script], env=env))
         assert (live.orders(), live.rig.position > 0) == (["stop", "entry"], True)
     assert live.post(live.body(0)).json()["id"].startswith("token:bot/")
-    assert (live.orders()[-1], live.rig.position) == ("exit", 0)
+    assert [live.orders()[-1], live.rig.position] == ["exit", 0]
     live.rig.audit(tmp_path / "run")
 
 
@@ -115,7 +115,7 @@ def test_late_targets_open_nothing_and_say_so(live: Live) -> None:
     live.price(100.0)
     live.price(97.0)
     assert "overtaken (stop)" in live.post(long).json()["warnings"][0]
-    assert (live.orders(), live.rig.position) == (["stop", "entry"], 0)
+    assert [live.orders(), live.rig.position] == [["stop", "entry"], 0]
 
 
 def test_only_its_scope_reaches_only_a_book_that_expects_it(live: Live) -> None:

@@ -11,7 +11,7 @@ from quorum.agents.state import memory, rollout, texts, trading, voting
 from tests.fuzz.mixed_books import case_of
 from tests.fuzz.mixed_host import Host
 
-OWNED = {
+OWNED: dict[str, tuple[type, ...]] = {
     "ingestion": (trading.Market, texts.Texts, texts.SeenText, texts.ComparedText),
     "accounts": (trading.Accounts,),
     "breakers": (trading.Breakers,),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from decimal import Decimal
+from collections.abc import Sequence
 from functools import cached_property
 
 import pytest
@@ -35,7 +35,7 @@ class Traded(LiveBook):
                 elif isinstance(each, CancelRequested):
                     emitted.extend(self.send(canceled(self._requested[each.order])))
 
-    def held(self, key: str = BTC) -> tuple[int, list[Decimal | None]]:
+    def held(self, key: str = BTC) -> tuple[int, Sequence[object]]:
         holding = self.desk.holdings[key]
         stops = [x.level.price for x in holding.orders.protective.values() if x.level and x.terms.role == "stop"]
         return round(holding.position.quantity), stops

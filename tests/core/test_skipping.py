@@ -19,7 +19,7 @@ from quorum.schemas.events.decisions import BreakerTripped
 from tests.core.runs import at, daily_book, replayed
 
 TICKS = 12_000
-BREAKERS = {
+BREAKERS: dict[str, dict[str, object]] = {
     "none": {},
     "drawdown": {"max_drawdown_pct": 0.05, "resets": {"drawdown": "cooldown"}},
     "rolling_loss": {"max_rolling_loss_pct": 0.05, "max_daily_loss_pct": 0.1},

@@ -13,9 +13,9 @@ import pytest
 from quorum import FLAT, LONG, Bar, Want, rule
 from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode_lines
+from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.history import history
 from quorum.strategies.host.loading import load_file, rule_in
-from quorum.strategies.host.wants import AnswerError
 from tests.core.runs import at, daily_book, days, replayed, scripted, weighted
 from tests.tiers import sized
 

@@ -138,7 +138,8 @@ def test_a_file_that_is_trusted_late_continues_with_its_state_once_resumed() -> 
         (trust_folder() / code.sha256).unlink()
         rig.restart()
         trade(rig, *[1_000.0] * 6)
-        assert ("is not trusted" in rig.entries(StrategyFailed)[0].error, rig.position) == (True, 0)
+        assert "is not trusted" in rig.entries(StrategyFailed)[0].error
+        assert not rig.position
         trust(code)
         rig.command(BookResumed, reason="trusted")
         trade(rig, *[1_000.0] * 3)

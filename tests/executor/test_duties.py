@@ -286,8 +286,11 @@ def test_an_order_declared_lost_is_booked_if_it_fills_and_closed_if_no_goal_want
     case.run(30)
     assert not case.working()
     case.run(60)
-    assert [(each.side, each.quantity) for each in case.written(OrderFilled)] == [("buy", 2), ("sell", 2)]
-    assert (case.booked(), case.held(), case.stops()) == (0, 0, [])
+    assert [(each.side, each.quantity) for each in case.written(OrderFilled)] == [
+        ("buy", Decimal(2)),
+        ("sell", Decimal(2)),
+    ]
+    assert [case.booked(), case.held(), case.stops()] == [0, 0, []]
 
 
 def test_a_lost_order_that_fills_beside_its_successor_leaves_the_goal_with_its_stop() -> None:
@@ -299,7 +302,7 @@ def test_a_lost_order_that_fills_beside_its_successor_leaves_the_goal_with_its_s
     case.tell(TargetsStated, "book", targets=(target,), saw=case.desk.seq)
     case.run(120)
     assert [each.side for each in case.written(OrderFilled)] == ["buy", "buy", "sell"]
-    assert (case.booked(), case.held(), case.stops()) == (2, 2, [(2, 90)])
+    assert [case.booked(), case.held(), case.stops()] == [2, 2, [(2, 90)]]
 
 
 def test_a_book_starts_only_once_an_unknown_position_is_gone() -> None:

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 import numpy as np
 import pytest
 
-from quorum.agents.common.bars import Forming, build_bar, forming_of
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
-from quorum.agents.common.periods import WEEK_S, bar_periods
+from quorum.agents.common.periods import WEEK_S
+from quorum.agents.desk import Desk
+from quorum.agents.step import see
 from quorum.reports.measures.instrument_rows import ByInstrument
 from quorum.reports.measures.late_bars import LateBars
 from quorum.schemas.base import NS_PER_S
@@ -27,19 +28,17 @@ def mixed_feeds(seed: int, bar_s: int, part_s: int) -> Frame:
     kind, length_s = random.choice(feeds, ROWS, p=random.dirichlet([0.6, 0.4, 0.2, 0.2])).T
     now = T0 // NS_PER_S + random.integers(bar_s // 2, size=ROWS).cumsum()
     end = (now - random.integers(3 * bar_s, size=ROWS) * (random.random(ROWS) < 0.3)) // length_s * length_s
-    values = np.ones((ROWS, 6))
+    values = np.ones((ROWS, 6)).cumsum(axis=0)  # each row has a price of its own
     values[:, 5] = (kind == BAR) * length_s * NS_PER_S
     times = (end - length_s) * NS_PER_S, end * NS_PER_S, now * NS_PER_S
     return Frame(NAMES, kind, random.integers(2, size=ROWS), *times, values)
 
 
 def late_for_the_book(book: Book, frame: Frame) -> Iterator[int]:
-    bar_s, periods = book.features.bar_s, bar_periods(book)
-    bars = [forming_of.plain(np.zeros(len(Forming._fields)))] * len(NAMES)
-    for i, (kind, k, number, at) in enumerate(zip(*frame.columns[:4], strict=True)):
-        sessions = periods.sessions[slice(*periods.rows[k])]
-        bars[k], _, is_new = build_bar.plain(bars[k], kind, number, at, frame.values, i, bar_s, sessions)
-        if frame.values[i, 5] == bar_s * NS_PER_S and not is_new:
+    desk = Desk(book)
+    for i, row in enumerate(frame.rows()):
+        see(desk, row)
+        if frame.values[i, 5] == desk.bar_s * NS_PER_S and desk.listed[row[1]].market.price != i + 1:
             yield i
 
 

@@ -30,7 +30,7 @@ def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> 
     for lo, hi in pairwise([0, *cuts]):
         bars = playback.play([frame.cut(lo, hi)])
         found += [(*each[:5], (each.time - T0 // NS_PER_S) / 60, each.instrument, hi - 1) for each in bars]
-    return found
+    return [*found]
 
 
 def test_trades_build_a_bar_that_the_first_later_trade_closes() -> None:

@@ -120,7 +120,7 @@ class FaustLoop(Generic[A]):
     def __init__(self, broker: Broker, agent: A, member: dict[str, Any]) -> None:
         self._kernel = broker.kernel
         self._agent: A = agent
-        self._consumer = Consumer(broker, member)
+        self._consumer: Consumer = Consumer(broker, member)
         self._assigned: list[int] = []
         self._processed: dict[int, int] = {}
         self._newest: dict[int, int] = {}

@@ -37,7 +37,7 @@ _PATTERNS = {
 _LONGEST_KEY = 200
 """Leaves room for the rest of an id."""
 _DECIMALS = {"trades": ("price", "size"), "quotes": ("bid", "ask", "bid_size", "ask_size")}
-_SHAPES = ("quotes", {}), ("trades", {"side": "buy"}), ("trades", {})
+_SHAPES: tuple[tuple[str, dict[str, str]], ...] = ("quotes", {}), ("trades", {"side": "buy"}), ("trades", {})
 """Each has its own template. Canonical JSON leaves out an unknown side."""
 
 
@@ -115,7 +115,7 @@ def _are_shortest(texts: pa.ChunkedArray, values: Floats) -> Mask:
     digits = _lengths(texts) - 1
     if digits.max() > _EXACT_DIGITS:  # leading zeros do not count
         digits = _lengths(pc.ascii_ltrim(texts.cast(pa.string()), "0.")) - (values >= 1)
-    return (digits <= _EXACT_DIGITS) & ((values >= _SMALLEST) | (values == 0))
+    return np.asarray((digits <= _EXACT_DIGITS) & ((values >= _SMALLEST) | (values == 0)))
 
 
 def _headers(example: Event, texts: dict[str, pa.ChunkedArray]) -> pa.ChunkedArray:

@@ -238,6 +238,7 @@ def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
 
 
 def _cited(timeline: Timeline, request: verdicts.QuestionAsked) -> Iterator[Event | str]:
+    yield from timeline.between(request.seq, request.seq, decisions.NewsVetted)
     for part in request.prompt:
         if isinstance(part, verdicts.TextPart):
             yield timeline.get(part.cites, _TEXTS) or part.cites
@@ -255,6 +256,8 @@ def _effects(timeline: Timeline, event: Event) -> Iterator[Event]:
     yield from (each for each in timeline.between(event.seq, event.seq, Event) if each.cause == event.id)
     if isinstance(event, execution.OrderRequested):
         yield from timeline.answers_to(event.id)
+    if isinstance(event, decisions.NewsVetted):
+        yield from timeline.between(event.seq, event.seq, verdicts.QuestionAsked)
     if not timeline.is_refused(event):
         tick = timeline.moment_of(event.seq)[1]
         yield from (x for x in timeline.between(tick, tick, Event) if _bears_on(event, x) and _is_of_tick(timeline, x))

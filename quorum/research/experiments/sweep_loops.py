@@ -55,7 +55,7 @@ class Terms(NamedTuple):
 
 def _compiled(function: Function) -> Function:
     """Compile a function that creates no array at its first call, and cache the machine code on disk."""
-    return cast("Function", njit(cache=True, error_model="numpy", _nrt=False)(function))
+    return cast("Function", njit(cache=True, error_model="numpy", _nrt=False)(function))  # type: ignore[call-overload]
 
 
 @_compiled

@@ -28,7 +28,7 @@ from quorum.strategies.host.history import Histories
 
 Saved = list[bool | int | float] | bytes
 SIGNATURE_BYTES = 32
-_CONSTANT = int | float | str | bytes | tuple | frozenset | range | type | ModuleType | None
+_CONSTANT = int, float, str, bytes, tuple, frozenset, range, type, ModuleType, type(None)
 
 
 def declared(arguments: Mapping[str, object]) -> dict[str, Any]:

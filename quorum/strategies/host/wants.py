@@ -47,7 +47,8 @@ def checked(answer: Any) -> Want:
     for n, (name, (low, high, words)) in enumerate(_BOUNDS.items()):
         if (term := terms[n]) is not None:
             if not (
-                (isinstance(term, (float, Real)) and low <= term <= high) or (term == REMOVE and name in _REMOVABLE)
+                (isinstance(term, (float, Real)) and low <= float(term) <= high)
+                or (term == REMOVE and name in _REMOVABLE)
             ):
                 raise AnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
             terms[n] = float(term)

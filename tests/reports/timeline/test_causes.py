@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
 from quorum.schemas.base import Event
@@ -18,7 +20,7 @@ from tests.agents.trading import orders_in
 from tests.reports.timeline.truth import timeline_of
 
 
-def priced(**settings: dict[str, object]) -> Scene:
+def priced(**settings: Any) -> Scene:
     scene = Scene(target_book(**settings))
     scene.send(bar(1, 100.0))
     return scene

@@ -7,7 +7,6 @@ import pytest
 from quorum.agents.breakers.windows import fall_pct
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.goals.votes import vote_on
 from quorum.agents.risk.permits import awaiting_person
 from quorum.reports.state import BookState
 from quorum.reports.timeline.run_loader import add_events
@@ -36,7 +35,7 @@ def assert_equal(state: BookState, desk: Desk) -> None:
     assert (state.halt is not None) == any(each.source == "operator" for each in breakers.constraints.values())
     assert state.changed_limits == breakers.changed_limits
     assert [each.signal for each in state.instruments] == [
-        vote_on(desk, x) if x.lead is x else None for x in desk.listed
+        x.signal.vote if state.at < x.signal.vote_ends_at else None for x in desk.listed
     ]
     if not desk.book.analysts.screen:
         assert [each.deadline_at for each in state.questions] == [e.deadline_at for e in consensus.open.values()]

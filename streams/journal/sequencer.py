@@ -304,7 +304,7 @@ class Sequencer(Part):
             if self._refuses_for_all:
                 self._meter.unread(topic)
             return False
-        if topic == CONTROL or (topic == TARGETS and head.name):  # the others may not know a new book yet
+        if topic == CONTROL:
             return self._is_for_partition(head)
         return self._refuses_for_all or self._intake.knows(head.name)
 
@@ -313,8 +313,11 @@ class Sequencer(Part):
         accepted = self._intake.accept(record, now, latest)
         if isinstance(accepted, RecordRefused):
             head = head_of(record.value)
+            is_hosts = record.topic == TARGETS and accepted.key.startswith(f"{head.name}/")
+            if is_hosts and not (self._intake.knows(head.name) or self._is_for_partition(head)):
+                return  # a new book's strategy may answer before other partitions know the book
             is_early = is_in_the_future(record.topic, head.observed_at, max(now, latest))
-            is_own = record.topic in (CONTROL, TARGETS) or head.is_market_data_on(record.topic)
+            is_own = record.topic == CONTROL or head.is_market_data_on(record.topic)
             if self._refuses_for_all or is_own or is_early:
                 self._letters.append(accepted)
                 alert = alert_about(accepted, self._intake.concerned(record.topic, head.name))

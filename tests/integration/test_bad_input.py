@@ -38,6 +38,7 @@ from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, Revie
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, SeriesPublished, TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
+from quorum.schemas.events.targets import StrategyFailed, TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import DEAD_LETTERS, TOPIC_OF, TOPICS, TOPICS_OF
@@ -66,6 +67,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (NewsPublished, {"key": "ETH", "source": "s", "title": "down"}),
     (VerdictGiven, ASKED | {"action": "BUY", "confidence": 0.9}),
     (VerdictFailed, ASKED | {"reason": "timeout"}),
+    (StrategyFailed, {"book": "alpha", "file": "mine.py", "error": "no"}),
     (OrderAccepted, FILL),
     (OrderRejected, FILL | {"reason": "no"}),
     (
@@ -168,6 +170,11 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
             event = good(kind, fields, f"{kind.__name__}-good")
             session.send_unchanged(event, event, event)
             bad += [(topic, encode(event), "is a duplicate")] * 2
+        outside = {"book": "alpha", "targets": (), "bar_end": time.time_ns()}
+        uninvited = encode(good(TargetsStated, outside, "uninvited")), "takes no other program's targets"
+        for value, reason in *invalid_variants(TargetsStated, outside), uninvited:
+            session.send("external-targets", value)
+            bad.append(("external-targets", value, reason))
         late = good(OrderFilled, dict(GOOD)[OrderFilled], "late-fill", age_s=2000)
         session.send_unchanged(late)
         session.send("fills", b"?")

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import pairwise
 
 import msgspec
 import pytest
@@ -87,6 +88,12 @@ def sequencing(kafka: Kafka, registry: Registry, *books: str, **options: object)
     wait_for_commits(kafka, JOURNAL, DEAD_LETTERS)
 
 
+def without_moment_ends(journal: list[Event]) -> list[Event]:
+    """Leave out the clock ticks that do not move the time."""
+    later = [b for a, b in pairwise(journal) if type(b) is not ClockTicked or b.observed_at > a.observed_at]
+    return journal[:1] + later
+
+
 def is_ticking(kafka: Kafka, book: str, after: int) -> Callable[[], bool]:
     def is_there() -> bool:
         return any(type(entry) is ClockTicked and entry.observed_at >= after for entry in entries(kafka, book))
@@ -115,7 +122,7 @@ def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
     started_at = time.time_ns()
     with sequencing(kafka, registry, "alpha"):
         wait_for(is_ticking(kafka, "alpha", started_at))
-    after = entries(kafka, "alpha")[down.seq :]
+    after = without_moment_ends(entries(kafka, "alpha")[down.seq :])
     found, backlog = after[0], after[1 : len(missed) + 1]
     assert isinstance(found, BacklogFound)
     assert found.until >= started_at
@@ -145,9 +152,9 @@ def test_a_frozen_process_catches_up_before_its_clock_continues(kafka: Kafka) ->
         send(kafka, missed)
         thaw.set()
         wait_for(is_ticking(kafka, "alpha", began + shift_ns))
-    after = [entry for entry in entries(kafka, "alpha") if entry.observed_at > began]
+    after = without_moment_ends([entry for entry in entries(kafka, "alpha") if entry.observed_at > began])
     assert [entry.observed_at for entry in after[: len(missed)]] == [event.observed_at for event in missed]
-    assert any(isinstance(entry, BacklogFound) for entry in entries(kafka, "alpha")[: -len(after)])
+    assert any(isinstance(entry, BacklogFound) for entry in entries(kafka, "alpha")[: after[0].seq - 1])
 
 
 def test_a_new_book_receives_no_events_from_before_its_start(kafka: Kafka) -> None:

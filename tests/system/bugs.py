@@ -92,7 +92,7 @@ BUGS = {
     ),
     "places-before-logging": Bug(
         "venue",
-        30,
+        48,
         "streams.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"

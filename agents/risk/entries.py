@@ -96,7 +96,7 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
         is_second_signal = side != first_side and desk.keeps_trades and _is_new_signal(holding, entry)
         denial = recall.judge(desk, holding, side, passed) if is_second_signal else None
         if is_too_small(holding, entry.quantity, entry.leg.price) and holding.reach(side):
-            settle_for(holding, entry.leg, entry.leg.quantity - entry.quantity)
+            _leave_out(desk, holding, entry)
         elif desk.book.execution.rests and entry.leg is holding.goal.now and not styles.price(desk, holding, entry):
             refused_sides.append(side)
         elif denial := denial or checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, passed):
@@ -104,6 +104,18 @@ def _check(room: Room, holding: Holding, entries: list[Missing]) -> Iterator[Req
             refused_sides.append(side)  # the legs above it were sized on top of it
         else:
             yield Request(holding, entry, passed, earlier)
+
+
+def _leave_out(desk: Desk, holding: Holding, entry: Missing) -> None:
+    """Settle for what is held, because the rest is too small to trade. If that was a whole add, say so."""
+    leg = entry.leg
+    if holding.goal.unit == "fraction" and not (leg.is_firm or leg.has_filled):
+        name = "min_notional" if entry.quantity else "lot_size"
+        least, notional = plain(getattr(holding.instrument, name)), entry.quantity * desk.unit(holding, leg.price)
+        decisions.log_rejected_entry(
+            desk, holding, entry, Denial("too small", name, f"{least:f}", str(to_cent(notional)))
+        )
+    settle_for(holding, leg, leg.quantity - entry.quantity)
 
 
 def _is_new_signal(holding: Holding, entry: Missing) -> bool:

@@ -11,7 +11,7 @@ from quorum.agents.common.frame import BAR
 from quorum.agents.series.define import Position, position
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from tests.core.runs import Replayed, at, daily_book, days, event, replayed, scripted, weighted
 from tests.simulation.hostile import Row
@@ -137,3 +137,11 @@ def test_hours_count_from_the_open_and_end_at_the_break() -> None:
     market = [Row(x + quarter, BAR, 0, x, x + quarter, (10, 11, 9, 10, 1e9, quarter)) for x in starts]
     done = replayed(daily_book("A", {"calendar": "XSHG"}, features={"bar_s": 3_600}), flip, market)
     assert [(each.occurred_at - midnight) / (4 * quarter) % 24 for each in done.of(OrderFilled)] == [10.5, 13, 14, 9.5]
+
+
+def test_an_add_of_less_than_a_lot_is_rejected_once() -> None:
+    done = replayed(daily_book(), scripted(0.5, None, 0.75), days(*[5_000] * 6))
+    assert done.held() == {"A": 1}
+    assert [(each.reason, each.limit, each.adds) for each in done.of(TradeRejected)] == [
+        ("too small", "lot_size", True)
+    ]

@@ -1,1 +1,1 @@
-"""Decision logic: deterministic agents that answer events with events and have no other effects."""
+"""Every trading decision, as a deterministic function of the journal. Start reading at `step.py`."""

@@ -99,7 +99,8 @@ An error is one sentence on standard error. A run that fails or is interrupted l
 - `1`: a check failed; for example, an audit found a difference or an event is invalid.
 - `2`: bad input, a file that cannot be read or written, or a missing verdict if the book says `fail`.
 - `3`: Kafka does not answer, or rejects a record.
-- `4`: an agent failed, so the book stopped. `alerts.jsonl` names the event, and an audit fails at the same one.
+- `4`: your strategy or risk file failed in a replay, or the desk failed and the book stopped. For the desk,
+  `alerts.jsonl` names the event, and an audit fails at the same one.
 - `5`, `6`, `7`: a command to a live book is [not yet in full effect](control.md#exit-codes).
 - `8`: another executor has taken over the account. Do not restart this one.
 - `70`: a part of the process crashed or hung. The log has the traceback.
@@ -196,7 +197,10 @@ def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
     for topic in TOPICS:
         yield from (f"## Topic `{topic.name}`", _topic(topic))
         if (home := TOPIC_OF[topic.events[0]]) != topic.name:
-            yield f"It has the events of `{home}`, for books without `accounts`."
+            yield {
+                "fills": "It has the events of `fills`, for books without `accounts`.",
+                "targets": "It has the `TargetsStated` of other programs, for books with `strategy.rule: external`.",
+            }[home]
             continue
         for name in (kind.__name__ for kind in topic.events):
             yield f"### [{name}](schemas/{name}.json)"

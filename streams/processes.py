@@ -124,7 +124,7 @@ class Child(Part):
 
 
 def main(descriptor: int) -> NoReturn:
-    """Do the job that comes through the pipe, and exit without waiting for any thread, such as the compiler's."""
+    """Do the job that comes through the pipe, and exit without waiting for any thread."""
     faulthandler.enable()
     watch_threads()
     pipe, stopping, threads, code = Connection(descriptor), threading.Event(), Threads(), 0

@@ -25,7 +25,7 @@ def is_old(command: Command) -> bool:
 
 
 class Authority(msgspec.Struct, kw_only=True, dict=True):
-    """Checks commands before all agents, which never see one that it refuses."""
+    """Checks each command before the desk obeys it."""
 
     followed: dict[str, int] = {}
     """Signed commands that could still be replayed, by id, with the time at which each was given."""

@@ -76,11 +76,6 @@ class Calendar:
         opens, closes = self.trading_span(*np.array([[start], [end], [length]]))
         return opens.item(), closes.item()
 
-    @_remembered
-    def date_at(self, now: int) -> int:
-        """Return the date of the first trading day that ends after `now`."""
-        return int(self.days[_first_after(self.day_closes, now)])
-
     def trading_span(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
         """Return when trading began and ended in each bar. In a bar without a session, the end is not later.
 

@@ -65,12 +65,6 @@ def available(cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
     return cash
 
 
-def largest_entry(instrument: Instrument, margin: Decimal, fee_bps: float) -> Decimal:
-    """Return the largest notional whose initial margin and fee `margin` covers."""
-    fee = divide(multiply(exact(fee_bps), instrument.leverage), 10_000)
-    return divide(multiply(margin, instrument.leverage), add(ONE, fee))
-
-
 def cushion(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
     """Return by how much the margin behind one of the `holdings` exceeds its maintenance margin."""
     if not holding.is_cross:

@@ -8,7 +8,7 @@ from typing import Literal, cast
 import msgspec
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.decisions import Checked, TradeRejected
+from quorum.schemas.events.decisions import Checked
 
 Reason = Literal[
     "breaker",
@@ -136,11 +136,6 @@ RECONSIDERED: dict[Reason, When] = {
 def proposed_again(reason: str) -> When:
     """Return when a trade that was rejected for this reason is proposed again: later, if another version gave it."""
     return RECONSIDERED.get(cast("Reason", reason), When.LATER)
-
-
-def ends_signal(rejection: TradeRejected) -> bool:
-    """Return whether the strategy's entry was rejected for good, so that only a new signal proposes it again."""
-    return not rejection.request and not rejection.adds and proposed_again(rejection.reason) is When.NEW_SIGNAL
 
 
 def retry_bars(bar_s: int) -> int:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from collections.abc import Sequence
+from typing import Any, TypeVar
 
 import msgspec
 import numpy as np
@@ -26,17 +26,7 @@ def _from_wire(kind: type, value: Any) -> object:  # noqa: ANN401 # any value th
 
 
 _encoder = msgspec.msgpack.Encoder(enc_hook=_to_wire, decimal_format="string")
-K = TypeVar("K")
 T = TypeVar("T")
-
-
-class Indexed(Protocol):
-    """A record about one instrument, given by its index in the book."""
-
-    index: int
-
-
-Placed = TypeVar("Placed", bound=Indexed)
 
 
 def pack(state: object) -> bytes:
@@ -63,13 +53,6 @@ class Reindex:
         for old, now in self.place_of.items():
             fresh[now] = saved[old]
         return fresh
-
-    def indexed(self, saved: Mapping[K, Placed]) -> dict[K, Placed]:
-        """Return the records whose instrument is still in the book, each with its current index."""
-        kept = {key: record for key, record in saved.items() if record.index in self.place_of}
-        for record in kept.values():
-            record.index = self.place_of[record.index]
-        return kept
 
     def items(self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
         """Return `fresh` with the saved item of each instrument that is still in the book."""

@@ -1,1 +1,1 @@
-"""An optional agent: what a book remembers of its closed trades, and the lessons that it draws from them."""
+"""What a book remembers of its closed trades, and the lessons that it draws from them."""

@@ -1,1 +1,1 @@
-"""An optional agent: decides who votes while a new model is tried. The six owners do not import it."""
+"""Decides who votes while a new model is tried."""

@@ -23,7 +23,7 @@ from quorum.schemas.events.execution import OrderType
 
 Liquidity = Literal["maker", "taker"]
 Prices = tuple[float, float, float, float]
-"""The fields of `agents.scan.layout.Bounds`, as a plain tuple, which is faster to build."""
+"""The fields of `watch.Bounds`, as a plain tuple, which is faster to build."""
 _RANKS: dict[OrderType, int] = {"limit": 0, "stop": 1, "take_profit": 2}
 OPENING_SHARE = 0.1
 """Part of a bar for which its open stands."""

@@ -207,7 +207,7 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     """How the vote and the rule combine into a target position."""
 
     mode: Mode = "consensus"
-    """How the vote and the rule combine. `consensus` enters when both agree, and exits when the vote turns. `override`
+    """How the vote and the rule combine. `consensus` enters when both agree, and exits when either turns. `override`
     also lets a very confident vote act alone. In `advisory`, the rule trades and the vote may veto an entry; this is
     the default of a book without voters."""
     bias_ttl_min: Minutes = 60
@@ -215,7 +215,7 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     rule: Literal["ema_cross", "none", "portfolio_vote", "external"] | Code = "ema_cross"
     """The rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the vote alone
     decides. With `portfolio_vote`, the voters answer with weights for all instruments. With `external`, another
-    program writes the topic `targets`."""
+    program states the targets, over HTTP or on the topic `external-targets`."""
     settings: dict[str, Annotated[float, within(-1e15, 1e15)]] = msgspec.field(default={}, name="with")
     """Values for the parameters of the rule (`buy`) and of its indicators (`strength.period`)."""
     override_confidence: Share = 0.8

@@ -10,7 +10,7 @@ Style = Literal["market", "limit", "post_only"]
 
 
 class ExecutionSettings(Section, frozen=True, kw_only=True):
-    """How an approved entry is sent. Exits, stops and targets always trade at the market."""
+    """How an entry at the market is sent. Exits, stops and take-profits are not affected."""
 
     style: Style = "market"
     """Kind of order that enters a position. `post_only` is a limit order that never takes liquidity."""

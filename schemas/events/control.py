@@ -242,8 +242,3 @@ class ClockTicked(Event, frozen=True, kw_only=True):
 def clock_id(book: str, at: int) -> str:
     """Return the id of a book's clock tick at a time."""
     return market_id(book, "clock", at)
-
-
-def clock_tick(book: str, at: int, seq: int) -> ClockTicked:
-    """Return a book's clock tick at a time, as its journal entry `seq`."""
-    return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at, book=book, seq=seq)

@@ -35,8 +35,8 @@ from quorum.schemas.fields import (
 Mode = Literal["consensus", "override", "advisory"]
 Target = Literal["long", "short", "flat"]
 Breaker = Name
-"""Name of a breaker: one from `schemas.book.breakers`, or one that guards the system itself: `invariant`, `backlog`,
-`rule`, `custom` or `custom_failed`."""
+"""Name of a breaker: one from `schemas.book.breakers`, or one that guards the system itself: `invariant`, `rule`,
+`silent_strategy`, `custom` or `custom_failed`."""
 BreakerAction = Literal["stop", "close", "ask", "alert"]
 HALTING: tuple[BreakerAction, ...] = ("stop", "close")
 """Actions under which nothing is opened."""

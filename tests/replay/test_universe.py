@@ -22,7 +22,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.control import clock_tick
+from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.book.files import build_book, load_book, trust_books
 from tests.agents.builders import T0, at, bar, trade
@@ -177,6 +177,11 @@ def test_an_instrument_without_a_bar_delays_nobody(day: int, other: list[float])
     assert fills(replayed(book, {A: [10] * day + [11] * 3, B: other})) == [(day + 1, A, "buy")]
 
 
+def clock_tick(minute: float) -> ClockTicked:
+    now = at(minute)
+    return ClockTicked(id=clock_id("book", now), key="book", occurred_at=now, observed_at=now, book="book")
+
+
 def decided(scene: Scene, *events: Event) -> list[str]:
     return [each.key for each in scene.send(*events) if type(each) is PositionWanted and each.position]
 
@@ -188,9 +193,9 @@ def hourly(hour: int, key: str, price: float, late_min: float) -> Event:
 def test_a_live_step_waits_for_a_slow_feed_but_soon_no_longer_for_a_dead_one() -> None:
     scene = Scene(rule_book(DEAREST, [A, B], features={"bar_s": 3600}))
     assert decided(scene, hourly(1, A, 10, 0.1), hourly(1, B, 20, 15)) == [B]
-    assert not decided(scene, hourly(2, A, 30, 0.1), clock_tick("book", at(135), 0), hourly(2, B, 40, 15.5))
-    assert not decided(scene, hourly(3, A, 50, 0.1), clock_tick("book", at(195.9), 0))
-    assert decided(scene, clock_tick("book", at(196), 0)) == [A]
+    assert not decided(scene, hourly(2, A, 30, 0.1), clock_tick(135), hourly(2, B, 40, 15.5))
+    assert not decided(scene, hourly(3, A, 50, 0.1), clock_tick(195.9))
+    assert decided(scene, clock_tick(196)) == [A]
     assert not decided(scene, hourly(4, A, 50, 0.1), hourly(5, A, 50, 0.1))
     assert decided(scene, hourly(6, A, 10, 0.1)) == [B]
 
@@ -198,14 +203,14 @@ def test_a_live_step_waits_for_a_slow_feed_but_soon_no_longer_for_a_dead_one() -
 def test_an_overdue_step_has_the_trades_of_a_bar_that_no_later_trade_has_closed() -> None:
     scene = Scene(rule_book(DEAREST, [A, B], features={"bar_s": 3600}))
     assert not decided(scene, trade(1, 10, 1, A), trade(2, 20, 1, B), trade(61, 10, 2, A))
-    assert decided(scene, clock_tick("book", at(62), 0)) == [B]
+    assert decided(scene, clock_tick(62)) == [B]
 
 
 def test_a_running_book_follows_new_dates() -> None:
     desk = started(rule_book(DEAREST, [A, member(B, 5)]))
     for n, (instrument, is_member) in enumerate([(member(B, 4), False), (B, True), (member(B, 5), False)]):
         desk = continued(desk, rule_book(DEAREST, [instrument, A]))
-        step(desk, clock_tick("book", at(n), 0))
+        step(desk, clock_tick(n))
         assert [NO_MEMBER not in each.constraints for each in desk.listed] == [is_member, True]
 
 

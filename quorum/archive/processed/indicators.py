@@ -59,5 +59,5 @@ def _with_indicators(bars: pa.Table, followers: Mapping[str, Follower]) -> pa.Ta
     values = np.empty((len(NAMES), len(rows)))
     for key, follow in followers.items():
         columns = follow(rows[keys == key])
-        values[:, keys == key] = [columns[name] + 0.0 for name in NAMES]  # compilers differ in the sign of a zero
+        values[:, keys == key] = [columns[name] + 0.0 for name in NAMES]  # turns -0.0 into 0.0
     return pa.table([*bars.columns, *(pa.array(each, mask=np.isnan(each)) for each in values)], schema=SCHEMA)

@@ -143,8 +143,8 @@ def audit(
 
     Lists what this proves and what is taken on trust. A replay is repeated in full, including the simulated exchange;
     no model is asked. A live session is repeated from the inputs in its journal. Your strategy's targets are read from
-    the journal; with --code it runs again, and must state the same ones. Exits 1 at the first difference, and 4 if an
-    agent failed in the run and fails again.
+    the journal; with --code it runs again, and must state the same ones. Exits 1 at the first difference, and 4 if the
+    desk failed in the run and fails again, or if your code raises an exception.
 
     Example: quorum audit runs/btc
 

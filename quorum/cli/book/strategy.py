@@ -80,7 +80,7 @@ def check(
     events: Annotated[int, typer.Option(min=1, help="Use at most this many market events.")] = 200_000,
     within_s: Annotated[float, typer.Option("--within", min=1.0, max=86_400.0, help="Seconds to allow.")] = 600.0,
 ) -> None:
-    """Check that a strategy cannot see the future, and gives the same answers however it is run.
+    """Check that a strategy gives the same answers in every run, after restarts, and whatever prices follow.
 
     It is replayed twice, then with restarts, and with truncated and altered futures. No voter is asked. A strategy
     file alone is tried on three synthetic weeks of BTC and ETH. Exits 2 if the file cannot be loaded, or takes too much

@@ -21,7 +21,7 @@ def status(
 ) -> None:
     """Show state, equity, positions and alerts of all books.
 
-    States: running, halted (by a breaker), paused, killed, retired, stopped (an agent failed), no worker (nothing
+    States: running, halted (by a breaker), paused, killed, retired, stopped (the desk failed), no worker (nothing
     runs it), behind (the desk lags or is not running), no venue (an executor, real or paper, is missing or cut off).
     Age is the time since the last journal entry that the desk processed. Today's PnL starts at midnight UTC.
 

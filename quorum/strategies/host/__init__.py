@@ -1,1 +1,1 @@
-"""Runs a strategy as ordinary Python, outside the desk of `agents.core`, and turns its answers into targets."""
+"""Runs a strategy as ordinary Python, outside the desk, and turns its answers into targets."""

@@ -29,12 +29,12 @@ from quorum.agents.common.money import (
 from quorum.agents.common.position import change_position
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
-from quorum.replay.exchange.watch import UNBOUNDED, Bounds
 from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.market_rules import day_offset_ns
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment
 from quorum.replay.exchange.tape import Tape
+from quorum.replay.exchange.watch import UNBOUNDED, Bounds
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied

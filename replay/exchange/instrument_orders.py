@@ -18,7 +18,6 @@ from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, 
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
-from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import Deal
@@ -37,6 +36,7 @@ from quorum.replay.exchange.matching import (
     would_lose,
 )
 from quorum.replay.exchange.state import RANGE, VOLUME, Lot, Moment, Working
+from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (

@@ -17,8 +17,6 @@ from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import exact
 from quorum.agents.common.snapshot import NEVER, pack, unpack
-from quorum.replay.exchange.watch import UNBOUNDED, Watch
-from quorum.replay.exchange.watch import first_touch
 from quorum.replay.exchange.bar_path import moment_of
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
@@ -29,6 +27,7 @@ from quorum.replay.exchange.market_rules import in_units
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.overnight_costs import Carry
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
+from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.actions import ActionApplied

@@ -14,8 +14,7 @@ import numpy as np
 from msgspec.structs import asdict
 
 from quorum.agents.common.money import plain
-from quorum.agents.common.scorecards import REGIMES
-from quorum.agents.common.scorecards import TIMEFRAMES
+from quorum.agents.common.scorecards import REGIMES, TIMEFRAMES
 from quorum.agents.consensus.tally import ACTIONS
 from quorum.api.shared_results import Derived
 from quorum.display.formats import iso

@@ -252,9 +252,10 @@ def move_stop(desk: Desk, holding: Holding) -> None:
         levels.point_out_waiting_stop(desk, holding, trade)
     if stop == trade.stop:
         return
-    if levels.tightest(trade.side, trade.stop, stop) == stop or reviews.allows_wider_stop(desk, holding, trade, stop):
+    is_nearer = levels.tightest(trade.side, trade.stop, stop) == stop
+    if is_allowed := is_nearer or reviews.allows_wider_stop(desk, holding, trade, stop):
         levels.move_stop(trade, stop)
-    else:
+    elif is_allowed is not None:
         levels.keep_stop(trade)
 
 

@@ -14,11 +14,11 @@ from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
 from quorum.agents.goals.levels import price_of
 from quorum.agents.goals.progress import decline_leg
-from quorum.agents.goals.sizer import is_too_small
+from quorum.agents.goals.sizer import is_too_small, kept
 from quorum.agents.memory import trades
 from quorum.agents.risk import decisions
 from quorum.agents.risk.room import Cut
-from quorum.agents.state.trading import Missing, Permit, SizedLeg
+from quorum.agents.state.trading import LegKey, Missing, Permit, SizedLeg
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.decisions import Clamp, ConfirmationRequested
 from quorum.schemas.events.targets import CheckRequested, EntryCap, EntryChecked
@@ -83,36 +83,47 @@ def _answered_check(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> P
     if desk.approvals.checking:
         desk.postponed[name] = None
         return None
-    stop = price_of(entry.stop, leg.price, -leg.side)
-    request = desk.emit(
-        CheckRequested,
-        name,
-        holding.goal.cause,
-        side="buy" if leg.side > 0 else "sell",
-        price=float(leg.price),
-        notional=float(cut.quantity * cut.unit),
-        stop_price=stop and float(stop),
-    )
-    expires_at, desk.approvals.checking = desk.now + ANSWER_WITHIN_NS, (name, request.id)
-    holding.permits.checks.append(
-        Permit(
-            id=request.id,
-            leg=leg.key,
-            quantity=cut.quantity,
-            adds_to=holding.reach(leg.side),
-            expires_at=expires_at,
-            goal=holding.goal.cause,
-        )
-    )
-    desk.wake(expires_at, holding)
+    stop, notional = price_of(entry.stop, leg.price, -leg.side), float(cut.quantity * cut.unit)
+    desk.approvals.checking = name, _request_check(desk, holding, leg.key, cut.quantity, notional, leg.price, stop)
     return None
+
+
+def caps_at_stop(
+    desk: Desk, holding: Holding, side: int, entry: Decimal, stop: Decimal | None
+) -> list[EntryCap] | None:
+    """Return the risk file's caps that a position would exceed with another stop; None until it has answered."""
+    key, checks, quantity = (
+        (side, 0.0, None, stop),
+        holding.permits.checks,
+        max(kept(holding, side)[1], holding.reach(side)),
+    )
+    notional = float(quantity * desk.unit(holding, entry))
+    if (check := next((each for each in checks if each.leg == key), None)) is None:
+        _request_check(desk, holding, key, quantity, notional, entry, stop)
+    elif check.is_answered:
+        checks.remove(check)
+        return [cap for cap in check.caps if cap.notional < notional]
+    return None
+
+
+def _request_check(
+    desk: Desk, holding: Holding, key: LegKey, quantity: Decimal, notional: float, price: Decimal, stop: Decimal | None
+) -> str:
+    """Ask the risk file about a position, and return the id of the request."""
+    side, goal, expires_at = key[0], holding.goal.cause, desk.now + ANSWER_WITHIN_NS
+    terms = {"price": float(price), "notional": notional, "stop_price": None if stop is None else float(stop)}
+    id = desk.emit(CheckRequested, holding.name, goal, side="buy" if side > 0 else "sell", **terms).id
+    permit = Permit(id=id, leg=key, quantity=quantity, adds_to=holding.reach(side), expires_at=expires_at, goal=goal)
+    holding.permits.checks.append(permit)
+    desk.wake(expires_at, holding)
+    return id
 
 
 def _expire_checks(desk: Desk, holding: Holding) -> None:
     for check in list(holding.permits.checks):
         if not check.is_answered and check.expires_at <= desk.now:
             check.is_answered, check.caps, check.bars = True, (_SILENCE,), holding.market.bars
-            desk.alert("warning", f"{holding.name}: an entry is refused, because {_SILENCE.reason}", holding.name)
+            desk.alert("warning", f"{holding.name}: more risk is refused, because {_SILENCE.reason}", holding.name)
         elif check.is_answered and (holding.market.bars > check.bars or holding.goal.cause != check.goal):
             holding.permits.checks.remove(check)
 

@@ -12,6 +12,7 @@ from quorum.agents.goals.adoption import rescale
 from quorum.agents.goals.sizer import kept, loss_at_stop
 from quorum.agents.risk.checks import halted, reward_to_risk
 from quorum.agents.risk.limits import Exposure, exposure_of
+from quorum.agents.risk.permits import caps_at_stop
 from quorum.agents.risk.room import ROUNDING, Room, scale_of_weights
 from quorum.agents.state.trading import Trade, Trigger
 from quorum.schemas.base import NS_PER_S
@@ -38,11 +39,20 @@ def scale_again(desk: Desk) -> None:
         rescale(holding.trading, each, scale)
 
 
-def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool:
-    """Approve or reject a wider stop. Every limit that has read the entry's stop must hold for this one too."""
-    name = holding.name
+def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> bool | None:
+    """Approve or reject a wider stop. Every limit that has read the entry's stop must hold for this one too.
+
+    Return None while it waits for the book's risk file.
+    """
+    name, entry = holding.name, max(trade.rolled[1] if trade.rolled else holding.entry_price(), FINEST_TICK)
+    risks_loss = stop is None or trade.side * (stop - entry) < ZERO
+    denial = halted(desk, holding) or (_too_wide(desk, holding, trade, entry, stop) if risks_loss else None)
+    if risks_loss and desk.book.risk.code and not denial:
+        if (caps := caps_at_stop(desk, holding, trade.side, entry, stop)) is None:
+            return None
+        denial = Denial("risk rule", caps[0].check, value=caps[0].reason) if caps else None
     proposal = desk.emit(StopProposed, name, desk.cause, instrument=name, stop_price=stop)
-    if denial := halted(desk, holding) or _too_wide(desk, holding, trade, stop):
+    if denial:
         why = {"reason": denial.reason, "limit": denial.limit, "limit_value": denial.limit_value, "value": denial.value}
         desk.emit(TradeRejected, name, proposal.id, instrument=name, proposal=proposal.id, adds=True, **why)
         return False
@@ -50,10 +60,7 @@ def allows_wider_stop(desk: Desk, holding: Holding, trade: Trade, stop: Decimal 
     return True
 
 
-def _too_wide(desk: Desk, holding: Holding, trade: Trade, stop: Decimal | None) -> Denial | None:
-    entry = max(trade.rolled[1] if trade.rolled else holding.entry_price(), FINEST_TICK)
-    if stop and trade.side * (stop - entry) >= ZERO:  # it gives back only profit
-        return None
+def _too_wide(desk: Desk, holding: Holding, trade: Trade, entry: Decimal, stop: Decimal | None) -> Denial | None:
     if desk.limits.sizing == "risk_per_trade":
         loss = loss_at_stop(desk, holding, trade.side, entry, Trigger(stop)) if stop else float(entry)
         most, quantity = desk.exact["risk_per_trade_pct"], max(kept(holding, trade.side)[1], holding.reach(trade.side))

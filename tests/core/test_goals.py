@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from itertools import permutations
 
+import msgspec
 import pytest
 
 from quorum import FLAT, LONG, SHORT, Bar, Want, rule
 from quorum.agents.common.frame import BAR
 from quorum.agents.series.define import Position, position
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
@@ -145,3 +147,16 @@ def test_an_add_of_less_than_a_lot_is_rejected_once() -> None:
     assert [(each.reason, each.limit, each.adds) for each in done.of(TradeRejected)] == [
         ("too small", "lot_size", True)
     ]
+
+
+@pytest.mark.parametrize(("stop", "is_stopped"), [(96, False), (80, True)])
+def test_a_wider_stop_must_pass_the_risk_file(stop: int, is_stopped: bool) -> None:
+    source = """from quorum import Cap, risk_check
+@risk_check
+def loss_at_stop(entry, account):
+    return Cap(500 * entry.price / (entry.price - entry.stop), "at most 500 are lost")
+"""
+    book = daily_book(risk={"code": msgspec.to_builtins(Code.of("risk.py", source))})
+    done = replayed(book, scripted(Want(1, stop=99), Want(1, stop=stop)), days(100, 100, 100, 98, 98))
+    assert done.held() == ({} if is_stopped else {"A": 100})
+    assert [each.limit for each in done.of(TradeRejected)] == ["loss_at_stop"] * is_stopped

@@ -204,11 +204,12 @@ def rescale(holding: Holding, stated: Statement, scale: float) -> None:
 
 
 def size_late_reduction(desk: Desk, holding: Holding) -> None:
-    """Size the reduction to a weight again if prices have moved before its order could be sent."""
+    """Size the reduction to a weight again if prices have moved before all of it could be sent."""
     goal, held = holding.goal, holding.held(holding.goal.side)
     if goal.now is None or held <= goal.most or goal.sized_at == desk.priced_seq:
         return
-    is_sent = any(x.terms.role == "exit" and not x.is_canceling for x in holding.orders.working.values())
+    sent = sum(x.open for x in holding.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
+    is_sent = sent and held - goal.most - sent < holding.instrument.lot_size
     if not is_sent and (unit := desk.unit(holding, exact(holding.market.price))) > ZERO:
         wanted = whole_lots(holding, exact(goal.now.size) * max(desk.equity(), ZERO) / unit)
         goal.most = goal.now.quantity = wanted and held - whole_lots(holding, max(held - wanted, ZERO))

@@ -112,6 +112,8 @@ class Checker:
         """Bars by instrument and end, as far as they are known: a fill may be journaled before its bar."""
         self.gain_adds: set[str] = set()
         """Proposals of the adds that `max_adds` counts."""
+        self.turned_at: dict[str, int] = {}
+        """By instrument, the journal entry at which the strategy has last changed sides."""
         self.has_one_size = book.strategy.rule in ("ema_cross", "none")
         """Whether the strategy only ever asks for a full position."""
         self._intents = Intents(book)

@@ -7,7 +7,7 @@ from decimal import Decimal
 from typing import TYPE_CHECKING
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.decisions import TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import PositionWanted, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import PARTIAL_EXITS, CancelRequested, OrderRequested
 
 if TYPE_CHECKING:
@@ -28,6 +28,8 @@ def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
         successors = (each for each in checker.orders.values() if each.request.replaces == event.order)
         if not any(each.request.seq < event.seq and not each.end for each in successors):
             yield "a stop was canceled before the venue had taken its successor"
+    elif isinstance(event, PositionWanted):
+        checker.turned_at[event.key] = event.seq
     elif isinstance(event, TradeProposed):
         if event.adds and event.reason.startswith("add "):
             checker.gain_adds.add(event.id)
@@ -52,7 +54,7 @@ def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[s
     if book.strategy.is_hosted and book.strategy.rule != "ema_cross":
         has_stop = event.stop_price or event.stop_distance or not book.strategy.stop_atr
     else:
-        has_stop = event.stop_price or not (stops or book.strategy.stop_atr)
+        has_stop = event.stop_price or (not stops and (event.stop_distance or not book.strategy.stop_atr))
     if event.adds_to != held or not has_stop:
         yield f"an add has no stop, or counts {event.adds_to} where {held} is held or on order"
     if event.proposal in checker.gain_adds:
@@ -60,6 +62,11 @@ def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[s
         if len(adds | {checker.decisions[event.id].first}) > book.exits.max_adds:
             yield "a position has more adds than max_adds"
     elif checker.has_one_size and entries[-1].filled == entries[-1].request.quantity and event.quantity > lot:
+        last = entries[-1]
+        if last.request.seq < checker.turned_at.get(event.key, 0) < last.fills[-1].seq:
+            return  # it was an earlier signal's, and the new one has its own size
+        if any(each.end for each in last.exits) and held + event.quantity <= last.filled:
+            return  # it has overtaken the exit of its reversal, so a part of it has only closed
         exits = (each for each in orders if each.request.role == "exit" and not each.request.exit_kind)
-        if not any(fill.seq > entries[-1].request.seq for each in exits for fill in each.fills):  # despite its cancel
+        if not any(fill.seq > last.request.seq for each in exits for fill in each.fills):  # despite its cancel
             yield "a position grows although its entry was complete"

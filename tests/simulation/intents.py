@@ -136,7 +136,9 @@ class Intents:
         self._average(bar.close, call)
         side = self._turn(bar.observed_at, call)
         held = checker.accounts.quantity[bar.key]
-        is_satisfied = held * side > 0 or (side < 0 and not held and not self._shortable[bar.key])
+        stops = (each for each in checker.orders.values() if (each.request.key, each.request.role) == (bar.key, "stop"))
+        wants_flat = side < 0 and not self._shortable[bar.key]  # a stop that has begun to fill goes on at the market
+        is_satisfied = held * side > 0 or (wants_flat and (not held or held <= sum(x.left for x in stops if x.fills)))
         is_blocked = self._blocked(bar.key, checker) or is_barred(self._book, bar.key, bar.observed_at)
         if not side or is_satisfied or call.answered or is_blocked or not call.followed:
             call.free_bars = 0

@@ -97,10 +97,12 @@ class Weights:
         self._asked: set[str] = set()
         self._with_person: dict[str, str] = {}
         """The instruments that await a confirmation, by proposal."""
+        self._unconfirmed: dict[str, int] = {}
+        """By instrument, the side whose confirmation has lapsed. If entries need a vote, it awaits the next one."""
         self._manual: set[str] = set()
         self._idle = Counter[str]()
 
-    def faults(self, event: Event) -> Iterator[str]:  # noqa: C901 # one case per event type
+    def faults(self, event: Event) -> Iterator[str]:  # noqa: C901, PLR0912 # one case per event type
         """Yield what is wrong with an event that the checker has just processed."""
         self._asked.update(filter(None, [self._checker.kept_flat_by(event)]))
         if isinstance(event, ConfirmationRequested) and not event.request:
@@ -119,6 +121,9 @@ class Weights:
                 self._asked |= event.quantities.keys()
             case ConsensusReached():
                 self._votes[event.key] = event
+                self._unconfirmed.pop(event.key, None)
+            case TradeRejected(reason="not confirmed in time", adds=False, request=""):
+                self._unconfirmed[event.key] = 1 if self._weights.get(event.key, ZERO) > 0 else -1
             case ConsensusFailed(key="portfolio") if self._has_expired(event):
                 self._asked |= self._weights.keys()
             case TradeProposed() if event.weight is not None:
@@ -168,6 +173,7 @@ class Weights:
         book, vote = self._checker.book, self._votes.get(name)
         is_valid = vote and trading_time(book, vote.observed_at, now) < book.strategy.bias_ttl_min * NS_PER_MIN
         voted = {"BUY": side, "SELL": -side, "HOLD": 0}[vote.action] if vote and is_valid else 0
+        voted = min(voted, 0) if self._unconfirmed.get(name) == side else voted
         return voted < (book.strategy.mode != "advisory" and not book.votes_on_weights)
 
     def _of_approval(self, event: TradeApproved) -> Iterator[str]:

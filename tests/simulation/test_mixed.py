@@ -33,7 +33,10 @@ FOUND_FAULTS = {
     2_293: "new limits bring back a weight from before the last vote",
     4_130: "an add takes its stop from before a new tick size",
     4_229: "the stop of an unfilled entry is sent again on the old tick size",
+    11_948: "the breaker of a removed instrument ends without an event",
+    12_165: "the late rest of a reduction keeps a stale size",
 }
+FOUND_IN_CHECKERS = 10_090, 10_126, 10_521, 11_047, 11_368, 12_076
 FOUND_WITHOUT_VOTERS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_205, 1_484, 1_503, 1_655, 1_760, 1_780, 2_139
 
 
@@ -58,7 +61,7 @@ def unvoted_scenario_of(seed: int) -> Scenario:
     return with_ladders(scenario) if seed % 5 in (2, 3) else with_portfolio(scenario) if seed % 5 == 4 else scenario
 
 
-@pytest.mark.parametrize("seed", sorted({*range(sized(10, nightly=500)), *FOUND_FAULTS}))
+@pytest.mark.parametrize("seed", sorted({*range(sized(10, nightly=500)), *FOUND_FAULTS, *FOUND_IN_CHECKERS}))
 def test_no_mix_of_features_breaks_an_invariant(seed: int) -> None:
     assert check_seed(seed, **mixed_options(seed))[1] == []
 

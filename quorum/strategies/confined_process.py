@@ -106,7 +106,7 @@ def bounded(cpu_s: float) -> Iterator[None]:
         raise ValueError(TOO_SLOW)
 
     handler = signal.signal(signal.SIGVTALRM, interrupt)
-    signal.setitimer(signal.ITIMER_VIRTUAL, cpu_s)
+    signal.setitimer(signal.ITIMER_VIRTUAL, cpu_s, 0.1)  # again, because the host goes on to the next instrument's rule
     signal.setitimer(signal.ITIMER_PROF, cpu_s + GRACE_CPU_S)
     try:
         yield

@@ -19,11 +19,10 @@ UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
     pyarrow.acero pyarrow.dataset unittest
-    agents.indicators api archive.inspection connectors.models replay.audit research testkit
-    streams strategies.compile strategies.load strategies.model.predictor
+    api archive.inspection connectors.models replay.audit research streams testkit
     """.split()
 )
-"""What a short replay of a book without Python code does not need, even with lexicons and a report."""
+"""What a short replay of a book with the default rule does not need, even with lexicons and a report."""
 COMMAND_MODULES = frozenset(f"cli.{entry.target.partition(':')[0]}" for entry in COMMANDS.values())
 
 PROBE = """
@@ -58,7 +57,7 @@ def test_help_imports_no_command() -> None:
 @pytest.mark.parametrize("args", ["replay examples/btc.yaml --to 2024-01-01T03:00", "demo --days 2"])
 def test_a_short_replay_with_a_report_loads_nothing_unused(args: str, tmp_path: Path) -> None:
     used = loaded(*args.split(), "--out", str(tmp_path), prints="report.html")
-    assert used >= {"agents.pipeline", "jinja2", "vaderSentiment"}
+    assert used >= {"agents.step", "jinja2", "vaderSentiment"}
     assert used & UNUSED == frozenset()
     assert used & COMMAND_MODULES == {f"cli.backtest.{args.split(maxsplit=1)[0]}"}
 

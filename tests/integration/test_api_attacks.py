@@ -52,6 +52,7 @@ WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     "/api/v1/books/{book}/orders": ("propose", {"instrument": BTC, "target": "long", "reason": "attack"}),
     "/api/v1/books/{book}/orders/{order}": ("propose", {}),
     "/api/v1/books/{book}/leverage": ("propose", {"max_leverage": 0.4, "reason": "attack"}),
+    "/api/v1/books/{book}/targets": ("strategy", {"bar_end": 10**18, "targets": [{"instrument": BTC, "legs": []}]}),
     "/api/v1/drafts": ("replay", {"base": "run:demo"}),
     "/api/v1/jobs": ("work", {"base": "run:demo", "action": "replay"}),
     **{path: ("work", {}) for path in (UPLOAD, "/api/v1/jobs/{job}", "/api/v1/jobs/{job}/link")},

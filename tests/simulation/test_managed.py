@@ -30,7 +30,7 @@ def came_of(seed: int) -> Run:
 
 @cache
 def with_only(**exits: Any) -> list[Run]:
-    scenarios = (came_of(seed).scenario for seed in range(4))
+    scenarios = (came_of(seed).scenario for seed in range(6))
     return [run(each._replace(book=replace(each.book, exits=ExitSettings(**exits)))) for each in scenarios]
 
 

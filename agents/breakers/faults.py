@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from decimal import Decimal
-
 from quorum.agents.breakers import board
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.order import SIGN
@@ -72,16 +69,16 @@ def _is_near(holding: Holding, price: float, recent: float) -> bool:
 
 def unbalanced(desk: Desk) -> str:
     """Return a problem unless, in each currency, cash is what has been earned less the cost of the open positions."""
-    accounts, costs = desk.accounts, defaultdict[str, Decimal](Decimal)
-    for holding in map(desk.holdings.__getitem__, desk.active):
-        if purchase := accounts.purchases.get(holding.name):
-            costs[""] += purchase.paid
-        else:
-            costs[desk.rates.foreign.get(holding.index, "")] += holding.position.cost
-    gaps = [each.earned - costs[currency] - each.cash for currency, each in accounts.balances.items()]
-    earned_at_home = accounts.realised - accounts.fees - sum((x.booked for x in accounts.balances.values()), ZERO)
-    gaps.append(desk.book.cash + earned_at_home - costs[""] - accounts.cash)
-    return "cash and positions do not add up to the fills" if any(gaps) else ""
+    accounts = desk.accounts
+    gaps = {"": desk.book.cash + accounts.realised - accounts.fees - accounts.cash}
+    for currency, balance in accounts.balances.items():
+        gaps[""] -= balance.booked
+        gaps[currency] = balance.earned - balance.cash
+    for name in desk.active:
+        holding, purchase = desk.holdings[name], accounts.purchases.get(name)
+        currency = "" if purchase else desk.rates.foreign.get(holding.index, "")
+        gaps[currency] -= purchase.paid if purchase else holding.position.cost
+    return "cash and positions do not add up to the fills" if any(gaps.values()) else ""
 
 
 def lost_stop(holding: Holding, ended: Order) -> str:

@@ -40,9 +40,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
 
     max_drawdown_pct: Annotated[Percent | None, BreakerRow("drawdown", " %", "book", reset="operator")] = None
     """Maximum loss from the highest equity, in percent."""
-    max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end")] = (
-        None
-    )
+    max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end")] = None
     """Maximum loss since the calendar's last close (or else midnight UTC) or a later resume, in percent of equity."""
     max_rolling_loss_pct: Annotated[
         Percent | None, BreakerRow("rolling_loss", " %", "book", action="alert", reset="day_end")
@@ -67,9 +65,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """Number of consecutive questions without a usable answer that trips the breaker."""
     max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book")] = None
     """Maximum share of failed verdicts among the last `rate_window`, in percent."""
-    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", action="alert")] = (
-        None
-    )
+    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", action="alert")] = None
     """Maximum share of votes with disagreement among the last `rate_window`, in percent."""
     cooldown_min: Minutes = 60
     """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""

@@ -120,14 +120,15 @@ class FaustLoop(Generic[A]):
     def __init__(self, broker: Broker, agent: A, member: dict[str, Any]) -> None:
         self._kernel = broker.kernel
         self._agent: A = agent
-        self._consumer: Consumer = Consumer(broker, member)
+        self._consumer = Consumer(broker, member)
         self._assigned: list[int] = []
         self._processed: dict[int, int] = {}
         self._newest: dict[int, int] = {}
         self._crash = ""
 
     def run(self, stopping: threading.Event) -> None:
-        consumer, commit_at = self._consumer, 0
+        consumer: Consumer = self._consumer
+        commit_at = 0
         consumer.subscribe([JOURNAL], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke)
         try:
             while not stopping.is_set():

@@ -189,8 +189,7 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
     if watch.crowded_out:
         yield (
             f"Entries that risk.max_exposure_pct kept smaller than the rule wanted: {watch.crowded_out:,}. A position"
-            " counts against it until its exit has filled, and of simultaneous entries the earlier in `instruments` is"
-            " served first."
+            " counts against it until its exit has filled, and simultaneous entries share the room."
         )
     for reason, count in watch.denied.items() if watch.has_traded else ():
         yield f"Entries and wider stops that risk refused ({setting_of(reason) or reason}): {count:,}."

@@ -337,7 +337,8 @@ def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
         is_overnight |= until // NS_PER_DAY > short.since // NS_PER_DAY
     fee = BORROW_RATE * (owed * float(market.instrument.multiplier)) / (365 * NS_PER_DAY)
     fees = market.book.venue.at(market.instrument.id)
-    is_notable = (closes and is_overnight) or fee >= NOTABLE_SHARE * float(market.book.cash)
+    share = NOTABLE_SHARE / len(market.book.instruments)  # many small fees add up
+    is_notable = (closes and is_overnight) or fee >= share * float(market.book.cash)
     if is_notable and not (fees.borrow_pct or fees.swap_short_pct):
         yield "borrowed", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
 

@@ -36,6 +36,7 @@ def reconcile_protection(desk: Desk, holding: Holding) -> None:
             cancel(desk, holding, order, "position closed")
     if not (orders.lots or holding.position.quantity):
         desk.active.pop(holding.name, None)
+        holding.units = 0.0  # the loss breakers update only those of active instruments
         orders.backoffs.pop("move", None)
 
 

@@ -378,11 +378,13 @@ class Host:
         if was_at_rest and all(getattr(book, name) == getattr(old, name) for name in DECIDING):
             answers = [*answers, *self._process(self._input(ClockTicked))]
         closing = {instrument.id for instrument in book.instruments if instrument.closing}
+        reopened = {instrument.id for instrument in old.instruments if instrument.closing} - closing
         for answer in answers:
             if isinstance(answer, TradeApproved) and answer.reduce_only and answer.instrument not in closing:
                 self.checker.report("traded", answer, answer.instrument, "new settings closed a position")
             canceled = self.checker.orders[answer.order].request if isinstance(answer, CancelRequested) else None
-            if canceled and canceled.role != "entry" and canceled.exit_kind != "limit_exit":
+            may_end = ("entry", "exit") if answer.key in reopened else ("entry",)
+            if canceled and canceled.role not in may_end and canceled.exit_kind != "limit_exit":
                 self.checker.report("canceled", answer, answer.key, f"new settings canceled a {canceled.role}")
 
     def _retire(self) -> None:

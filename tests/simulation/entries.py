@@ -14,10 +14,11 @@ from typing import TYPE_CHECKING
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeWithdrawn
-from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from tests.simulation.accounts import Violation
 from tests.simulation.orders import Decision
+from tests.simulation.pretrade import is_barred
 from tests.simulation.sessions import trading_time
 
 if TYPE_CHECKING:
@@ -37,6 +38,7 @@ class Entries:
         """By instrument, the first approval of its last schedule."""
         self._running: dict[str, Decision] = {}
         """Those of them that nothing has ended."""
+        self._rejected_seq: dict[str, int] = {}
 
     def is_running(self, instrument: str, now: int) -> bool:
         """Return whether an instrument may be waiting for the next step of a schedule."""
@@ -53,11 +55,20 @@ class Entries:
             return None
         if approval.limit_price is None:
             return first
-        if approval.expires_at != first.approval.expires_at or self._has_full_length(approval):
+        is_in_time = approval.expires_at == first.approval.expires_at or self._resumes(approval, first.approval)
+        if not is_in_time or self._has_full_length(approval):
             return None
         most, own = ((each.adds_to or 0) + each.quantity for each in (first.approval, approval))
         fits = approval.key in self._running and own <= most and not any(self._excesses(decision, first, checker))
         return first if fits or self._has_full_length(first.approval) else None
+
+    def _resumes(self, approval: TradeApproved, first: TradeApproved) -> bool:
+        """Return whether an order lies within the steps of a schedule whose first order `risk.hours` has cut short."""
+        return (
+            is_barred(self._book, first.key, first.expires_at + 1)
+            and self._rejected_seq.get(first.key, 0) <= first.seq
+            and trading_time(self._book, first.observed_at, approval.expires_at) <= self._lasts_ns
+        )
 
     def _excesses(self, decision: Decision, first: Decision, checker: Checker) -> Iterator[str]:
         """Yield the bounds of a schedule that an approval goes beyond."""
@@ -87,6 +98,8 @@ class Entries:
                 yield from self._of_routing(event, checker)
             if event.style and not checker.decisions[event.id].continues:
                 self._latest[event.key] = self._running[event.key] = checker.decisions[event.id]
+        elif isinstance(event, TradeRejected) and not event.request:
+            self._rejected_seq[event.key] = event.seq
         elif isinstance(event, CancelRequested) and event.order not in checker.orders:
             yield "a cancel came before its order"
         elif isinstance(event, OrderRequested) and event.role == "entry":

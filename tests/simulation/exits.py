@@ -42,7 +42,8 @@ def _of_approval(event: TradeApproved, checker: Checker) -> Iterator[str]:
     if event.exit_kind in PARTIAL_EXITS and (event.quantity > held if event.limit_price else event.quantity >= held):
         yield f"a partial exit closes {event.quantity} of {held}"
     if event.adds_to:
-        yield from _of_add(event, held, checker)
+        on_its_side = checker.accounts.quantity[event.instrument] * (1 if event.side == "buy" else -1)
+        yield from _of_add(event, max(on_its_side, Decimal(0)), checker)
 
 
 def _of_add(event: TradeApproved, held: Decimal, checker: Checker) -> Iterator[str]:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import (
@@ -59,6 +59,9 @@ class Call:
     seen_at: int = 0
     too_small_at: int = 0
     """Value of `bars` at the last refusal outside a halt; the next proposal may come up to an hour of bars later."""
+    refusals: int = 0
+    """Entries in a row that the venue has ended unasked. The next follows after 0, 2, 4 … seconds, at `retry_at`."""
+    retry_at: int = 0
     followed: bool = True
 
 
@@ -124,10 +127,17 @@ class Intents:
         order = checker.orders.get(event.order)
         if order and (order.request.protects or order.request.exit_kind) and isinstance(event, OrderFilled):
             call = self._calls[order.request.instrument]
+            if self._book.strategy.mode == "advisory" and call.rule == -order.sign:
+                call.side = call.rule  # a veto may have hidden that the rule is back on the position's side
             call.answered |= call.side == -order.sign  # the position may be older than the call
         if order is None or order.request.role != "entry" or (order.decision and order.decision.approval.adds_to):
             return
         call = self._calls[order.request.instrument]
+        if isinstance(event, OrderFilled):
+            call.refusals = call.retry_at = 0
+        elif order.cancel_at is None and not (isinstance(event, OrderExpired) or order.request.post_only):
+            call.retry_at = event.observed_at + min(call.refusals and 2**call.refusals, 3_600) * NS_PER_S
+            call.refusals += 1
         if call.side == order.sign and not call.is_kept_flat:
             parts = (other for other in checker.orders.values() if other.first is order.first)
             call.answered = isinstance(event, OrderFilled) or (call.answered and any(part.fills for part in parts))
@@ -140,6 +150,7 @@ class Intents:
         wants_flat = side < 0 and not self._shortable[bar.key]  # a stop that has begun to fill goes on at the market
         is_satisfied = held * side > 0 or (wants_flat and (not held or held <= sum(x.left for x in stops if x.fills)))
         is_blocked = self._blocked(bar.key, checker) or is_barred(self._book, bar.key, bar.observed_at)
+        is_blocked |= bar.observed_at < call.retry_at
         if not side or is_satisfied or call.answered or is_blocked or not call.followed:
             call.free_bars = 0
             return

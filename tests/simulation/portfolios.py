@@ -98,13 +98,17 @@ class Weights:
         self._with_person: dict[str, str] = {}
         """The instruments that await a confirmation, by proposal."""
         self._unconfirmed: dict[str, int] = {}
-        """By instrument, the side whose confirmation has lapsed. If entries need a vote, it awaits the next one."""
+        """By instrument, the side that was not confirmed. If entries need a vote, it awaits the next one."""
         self._manual: set[str] = set()
+        self._kept_flat_at: dict[str, int] = {}
+        """When an operator last asked for `flat`. That overrules the weights of the same moment."""
         self._idle = Counter[str]()
 
     def faults(self, event: Event) -> Iterator[str]:  # noqa: C901, PLR0912 # one case per event type
         """Yield what is wrong with an event that the checker has just processed."""
-        self._asked.update(filter(None, [self._checker.kept_flat_by(event)]))
+        if name := self._checker.kept_flat_by(event):
+            self._asked.add(name)
+            self._kept_flat_at[name] = event.observed_at
         if isinstance(event, ConfirmationRequested) and not event.request:
             self._with_person[event.proposal] = event.key
         elif isinstance(event, TradeApproved | TradeRejected):
@@ -113,6 +117,7 @@ class Weights:
             case WeightsWanted():
                 self._weights = {name: Decimal(repr(x)) for name, x in event.weights.items()}
                 self._asked = set(self._with_person.values())
+                self._asked |= {name for name, at in self._kept_flat_at.items() if at == event.observed_at}
             case PortfolioScaled():
                 yield from self._of_scale(event)
             case RulesChanged() if any(self._weights.values()):
@@ -122,7 +127,7 @@ class Weights:
             case ConsensusReached():
                 self._votes[event.key] = event
                 self._unconfirmed.pop(event.key, None)
-            case TradeRejected(reason="not confirmed in time", adds=False, request=""):
+            case TradeRejected(reason="not confirmed in time" | "declined", adds=False, request=""):
                 self._unconfirmed[event.key] = 1 if self._weights.get(event.key, ZERO) > 0 else -1
             case ConsensusFailed(key="portfolio") if self._has_expired(event):
                 self._asked |= self._weights.keys()

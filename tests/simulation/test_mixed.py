@@ -35,8 +35,12 @@ FOUND_FAULTS = {
     4_229: "the stop of an unfilled entry is sent again on the old tick size",
     11_948: "the breaker of a removed instrument ends without an event",
     12_165: "the late rest of a reduction keeps a stale size",
+    12_836: "a position that was closed before a loss limit was set still moves its equity",
 }
-FOUND_IN_CHECKERS = 10_090, 10_126, 10_521, 11_047, 11_368, 12_076
+FOUND_IN_CHECKERS = (
+    *(10_090, 10_126, 10_521, 11_047, 11_368, 12_076, 12_326, 12_545, 12_636, 12_900, 12_918, 12_928),
+    *(13_171, 13_407, 13_410),
+)
 FOUND_WITHOUT_VOTERS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_205, 1_484, 1_503, 1_655, 1_760, 1_780, 2_139
 
 

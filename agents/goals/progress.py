@@ -312,7 +312,7 @@ def _opened(desk: Desk, holding: Holding, fill: OrderFilled, lot: Lot, leg: Size
 def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, share_before: float) -> None:
     if lot.held == fill.quantity and not (leg and leg.has_filled):
         trade.adds += 1
-        if trade.managed and leg and leg.extra:
+        if trade.managed and (leg is None or leg.extra):  # a fill that outruns its cancel has no leg any more
             trade.managed.adds += 1
     stop = lot.stop.price if lot.stop and lot.held == fill.quantity else None
     if stop and tightest(trade.side, trade.stop, stop) != trade.stop:

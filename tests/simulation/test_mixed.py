@@ -36,10 +36,11 @@ FOUND_FAULTS = {
     11_948: "the breaker of a removed instrument ends without an event",
     12_165: "the late rest of a reduction keeps a stale size",
     12_836: "a position that was closed before a loss limit was set still moves its equity",
+    14_944: "an add that outruns its cancel does not count towards max_adds",
 }
 FOUND_IN_CHECKERS = (
     *(10_090, 10_126, 10_521, 11_047, 11_368, 12_076, 12_326, 12_545, 12_636, 12_900, 12_918, 12_928),
-    *(13_171, 13_407, 13_410),
+    *(13_171, 13_407, 13_410, 14_110),
 )
 FOUND_WITHOUT_VOTERS = 72, 160, 169, 215, 304, 365, 525, 1_050, 1_205, 1_484, 1_503, 1_655, 1_760, 1_780, 2_139
 

@@ -208,7 +208,8 @@ def size_late_reduction(desk: Desk, holding: Holding) -> None:
     goal, held = holding.goal, holding.held(holding.goal.side)
     if goal.now is None or held <= goal.most or goal.sized_at == desk.priced_seq:
         return
-    sent = sum(x.open for x in holding.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
+    exits = (x.open for x in holding.orders.working.values() if x.terms.role == "exit" and not x.is_canceling)
+    sent = sum(exits, ZERO)
     is_sent = sent and held - goal.most - sent < holding.instrument.lot_size
     if not is_sent and (unit := desk.unit(holding, exact(holding.market.price))) > ZERO:
         wanted = whole_lots(holding, exact(goal.now.size) * max(desk.equity(), ZERO) / unit)

@@ -131,8 +131,8 @@ class Intake:
         """Identities that were read from the journal, and the number of events that have followed them."""
         self.running: Sequence[Book] = ()
         """All running books, also those of other partitions. No further book may use their accounts."""
-        self._reserved_until: dict[tuple[str, str], int] = {}
-        """By topic and book: the time by which the targets so far are within the rate."""
+        self._bursts: dict[tuple[str, str], tuple[int, float]] = {}
+        """By topic and book: when the last answer was written, and how many were ahead of the allowed rate then."""
         self.set_books(books)
 
     def set_books(self, books: Sequence[Book], begun: Iterable[str] = (), retired: Collection[str] = ()) -> None:
@@ -255,10 +255,11 @@ class Intake:
             raise _refused(event, "book", f"{book} takes no other program's targets; set `strategy.rule: external`")
         if topic == EXTERNAL_TARGETS and event.id.startswith(HOST_PREFIX):
             raise _refused(event, "id", f"must not begin with {HOST_PREFIX}")
-        each_ns, reserved = NS_PER_S // TARGETS_PER_S, max(self._reserved_until.get((topic, book), 0), written_at)
-        if self._is_live and reserved - written_at >= TARGETS_AT_ONCE * each_ns:
+        last_at, burst = self._bursts.get((topic, book), (written_at, 0.0))
+        burst = max(burst - TARGETS_PER_S * abs(written_at - last_at) / NS_PER_S, 0.0)  # records can be out of order
+        if self._is_live and burst >= TARGETS_AT_ONCE:
             raise _refused(event, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
-        self._reserved_until[topic, book] = reserved + each_ns
+        self._bursts[topic, book] = written_at, burst + 1
 
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""

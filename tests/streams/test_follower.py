@@ -151,3 +151,4 @@ def test_a_flood_of_targets_affects_only_its_sender_and_its_book() -> None:
     assert not refusal(intake, replace(stated, key="calm", book="calm"))
     assert not refusal(intake, make_input(HaltRequested, 1, "book", reason="loss"), TARGETS)
     assert not refusal(intake, replace(stated, id="later", observed_at=at(2)))
+    assert not refusal(intake, replace(stated, id="out of order", observed_at=at(1.5)))

@@ -44,7 +44,7 @@ from quorum.agents.state.trading import (
 from quorum.agents.state.voting import Voting
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument
-from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings
+from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.notices import NoticeKind
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -211,11 +211,11 @@ class Desk:
         self.texts, self.voting, self.rollout, self.memory = Texts(), Voting(), RolloutState(), Memory()
         self.cause, self.timers, self.due = "", [(0, "")], NEVER
         self.changed, self.active, self.waiting, self.postponed = dict.fromkeys(self.holdings), {}, {}, {}
-        self.use_limits(book.risk)
+        self.use_limits({})
 
-    def use_limits(self, limits: RiskSettings) -> None:
-        """Put these limits in force."""
-        self.limits = limits
+    def use_limits(self, changes: dict[str, float]) -> None:
+        """Put the book's limits in force with these changes. Raises ValidationError first if one is not allowed."""
+        self.limits = limits = limits_with(self.book.risk, changes) if changes else self.book.risk
         self.exact = {name: exact(value) for name in NUMERIC_LIMITS if (value := getattr(limits, name)) is not None}
         """Those of them that are numbers and are set, as decimals."""
         self._derived.clear()
@@ -365,7 +365,7 @@ class Desk:
                 for name, raw in saved.items():
                     setattr(part, name, unpack(raw, _state_types()[name]))
         changes = permitted(self.book.risk, self.breakers.changed_limits)
-        self.use_limits(limits_with(self.book.risk, changes) if changes else self.book.risk)
+        self.use_limits(changes)
 
 
 @cache

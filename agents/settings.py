@@ -6,7 +6,7 @@ from decimal import localcontext
 
 from quorum.agents.breakers import board, losses, markets, strategy
 from quorum.agents.common.actions import DELISTED
-from quorum.agents.common.changes import limits_with, surviving
+from quorum.agents.common.changes import surviving
 from quorum.agents.common.money import CONTEXT
 from quorum.agents.consensus import voting
 from quorum.agents.consensus.chart import Chart
@@ -86,7 +86,7 @@ def _adapt_limits(desk: Desk, old: Book) -> None:
     """Drop the operators' changes that the new limits replace. An open breaker stays open."""
     state, book = desk.breakers, desk.book
     state.changed_limits = surviving(old.risk, book.risk, state.changed_limits)
-    desk.use_limits(limits_with(book.risk, state.changed_limits) if state.changed_limits else book.risk)
+    desk.use_limits(state.changed_limits)
     state.samples = {name: each for name, each in state.samples.items() if book.breakers.limit(name)}
     state.streaks = {name: each for name, each in state.streaks.items() if book.breakers.limit(name)}
     desk.approvals.checking = None

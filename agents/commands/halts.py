@@ -61,7 +61,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
     """Put new limits in force, if they are allowed. Entries that were approved before never fill under the old ones."""
     changes = dict(sorted((desk.breakers.changed_limits | command.changes).items()))
     try:
-        desk.use_limits(limits_with(desk.book.risk, changes))
+        desk.use_limits(changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"rules not changed: {error}")
         return

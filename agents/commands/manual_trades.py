@@ -11,6 +11,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents.commands.positions import not_traded
 from quorum.agents.common.authority import TOO_OLD, is_old
 from quorum.agents.common.levels import FARTHEST
 from quorum.agents.common.money import ZERO, exact, plain
@@ -52,7 +53,7 @@ def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> st
     if not desk.book.risk.manual_trades:
         return "the book accepts no manual trades; set `risk.manual_trades: true`"
     if holding is None:
-        return f"the book does not trade {event.instrument}; it trades {', '.join(desk.holdings)}"
+        return not_traded(desk, event.instrument)
     if is_old(event):
         return TOO_OLD
     if not holding.market.price:

@@ -38,7 +38,7 @@ def unlock(desk: Desk, event: UnlockRequested) -> None:
 
 def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> str:
     if holding is None:
-        return _not_traded(desk, event.instrument)
+        return not_traded(desk, event.instrument)
     if is_old(event):  # it could lift the lock of a later stop
         return TOO_OLD
     if holding.goal.request:
@@ -52,7 +52,8 @@ def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> s
     )
 
 
-def _not_traded(desk: Desk, instrument: str) -> str:
+def not_traded(desk: Desk, instrument: str) -> str:
+    """Return the objection to a command about an instrument outside the book."""
     return f"the book does not trade {instrument}; it trades {', '.join(desk.holdings)}"
 
 
@@ -60,7 +61,7 @@ def write_off(desk: Desk, event: WriteOffRequested) -> None:
     """Ask the executor to let go of a position. The book holds it until the executor has booked that."""
     key, holding = event.instrument, desk.holdings.get(event.instrument)
     if holding is None:
-        desk.refuse(_not_traded(desk, key))
+        desk.refuse(not_traded(desk, key))
     elif not desk.book.accounts:
         desk.refuse(f"the book trades on paper; send one more price of {key} to close it there")
     elif is_old(event):  # it could hit a position that was opened since

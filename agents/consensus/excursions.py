@@ -32,7 +32,7 @@ def follow_row(predictions: Predictions, row: Row, last: float) -> None:
 
 
 def settle(predictions: Predictions) -> None:
-    """Give each prediction the range that they all share."""
+    """Merge the shared high and low into each prediction."""
     if predictions.high > -inf:
         for each in predictions.open:
             each.high, each.low = max(each.high, predictions.high), min(each.low, predictions.low)

@@ -104,11 +104,18 @@ def _unless_overtaken(desk: Desk, holding: Holding, event: TargetsStated, target
     """Return a target without the side that has ended since what the strategy saw."""
     ending = holding.ending
     is_unseen = ending.seq > event.saw if event.saw else ending.at > event.bar_end
-    if not (is_unseen and any(leg.size * ending.side > 0.0 for leg in target.legs)):
-        return target
-    text = f"{holding.name}: a target was overtaken ({ending.why}), and does not open that position again"
-    desk.alert("info", text, holding.name)
-    return replace(target, legs=tuple(leg for leg in target.legs if leg.size * ending.side < 0.0))
+    left = without_side(target, ending.side) if is_unseen else target
+    if left is not target:
+        text = f"{holding.name}: a target was overtaken ({ending.why}), and does not open that position again"
+        desk.alert("info", text, holding.name)
+    return left
+
+
+def without_side(target: Target, side: int) -> Target:
+    """Return a target with only its legs on the other side, or the target itself if it has none on this one."""
+    if any(leg.size * side > 0.0 for leg in target.legs):
+        return replace(target, legs=tuple(leg for leg in target.legs if leg.size * side < 0.0))
+    return target
 
 
 def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:

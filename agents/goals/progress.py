@@ -51,7 +51,7 @@ def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
 
 
 def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
-    """Tell the strategy, and the log, that the book no longer follows its target on one side."""
+    """Record that the book no longer follows the strategy's target on one side."""
     holding.ending, name = Ending(desk.seq, side, why, desk.now), holding.lead.name
     stated, goal = holding.lead.signal.stated, holding.goal
     if stated and (goal.adds or goal.side == -side != 0):
@@ -73,7 +73,7 @@ def drop_entries(holding: Holding) -> None:
 
 
 def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") -> None:
-    """Give up an entry for good, with those above it. If it was to open the position, that ends its side."""
+    """Drop an entry for good, with those above it. If it was to open the position, that ends its side."""
     goal, trade = holding.goal, holding.trade
     if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
         trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
@@ -89,7 +89,7 @@ def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") 
 
 
 def decline_leg(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
-    """Give up an entry that a person has not confirmed. After an add on a gain, they are asked about no other."""
+    """Drop an entry that was not confirmed. If it was an add by `exits`, the position gets no further adds."""
     if leg.extra and holding.trade and holding.trade.managed:
         holding.trade.managed.may_add = False
     drop_leg(desk, holding, leg)

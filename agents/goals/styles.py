@@ -28,7 +28,7 @@ def start_of(desk: Desk, holding: Holding, schedule: Schedule, step: int) -> int
 
 
 def price(desk: Desk, holding: Holding, entry: Missing) -> bool:
-    """Give an entry its limit, or none if it is to cross the spread. Return False if no order is sent now."""
+    """Set an entry's limit, or none if it is to cross the spread. Return False if no order is sent now."""
     settings, schedule, side = desk.book.execution, entry.leg.schedule, entry.leg.side
     near = moved_by_bps(exact(holding.market.price), -side * settings.offset_bps)
     entry.limit = limit = level_on_tick(near, holding.instrument.at(desk.now).tick_size, -side)

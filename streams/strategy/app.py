@@ -63,7 +63,7 @@ class StrategyAgent:
         self._is_idle = True
 
     async def on_assigned(self, _app: object, assigned: set[TP], **_: object) -> None:
-        """Give up the partitions that other workers have after a rebalance."""
+        """Release the partitions that other workers have after a rebalance."""
         for partition in self.partitions.keys() - {place.partition for place in assigned}:
             self.partitions.pop(partition).close()
 

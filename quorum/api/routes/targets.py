@@ -64,7 +64,7 @@ async def state_targets(
     sender: Annotated[Sender, held("sender")],
     wait_s: Wait = 10,
 ) -> Json:
-    """Tell a live book with `strategy.rule: external` what to hold. It trades the difference, within its limits.
+    """Set the targets of a live book with `strategy.rule: external`. It trades the difference, within its limits.
 
     Needs the scope `strategy`. If one target is malformed (422) or the book refuses it (409), none takes effect.
     """

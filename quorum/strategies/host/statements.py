@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import with_levels_of
+from quorum.agents.goals.authors import without_side
 from quorum.schemas.events.targets import Target, TargetsStated, Unit
 
 MAX_UNCONFIRMED = 10_000
@@ -92,6 +92,4 @@ def _trades_now(target: Target) -> bool:
 def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:
     """Return a target without a side that has ended since `seq`. The desk would take it for a new signal."""
     ending = desk.holdings[target.instrument].trading.ending
-    if ending.seq > seq and any(leg.size * ending.side > 0.0 for leg in target.legs):
-        return replace(target, legs=tuple(leg for leg in target.legs if leg.size * ending.side < 0.0))
-    return target
+    return without_side(target, ending.side) if ending.seq > seq else target

@@ -1,11 +1,12 @@
 """Passes over ticks on which nothing can happen, many at once. The state is the same as if `see` had taken each.
 
 For each instrument, `quiet_of` says within which prices and until which time that is so. `skip` finds the first tick
-outside, and adds the others up with numpy.
+outside, and adds the others up with numpy. `skip_bars` does the same for the bars of a book with one instrument.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from math import inf
 from typing import NamedTuple
 
@@ -18,6 +19,8 @@ from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import FROM_BARS, FROM_QUOTES, FROM_TRADES
+from quorum.agents.ingestion.indicators import count_bar
+from quorum.agents.series.define import Bar
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 MOST_ROWS = 16_384
@@ -141,3 +144,21 @@ def _follow_prices(desk: Desk, holding: Holding, frame: Frame, rows: Ints, price
     if desk.book.breakers.max_move_pct:
         remember(holding.highs, holding.highs[-1][0], float(prices.max()))
         remember(holding.lows, holding.lows[-1][0], -float(prices.min()))
+
+
+# Bars
+
+
+def can_skip_bars(desk: Desk) -> bool:
+    """Return whether a book has one instrument, and no breaker or voter that looks at each of its bars."""
+    is_watched = desk.watches_losses or desk.watches_prices or desk.has_voters or desk.began_at
+    return len(desk.listed) == 1 and not is_watched
+
+
+def skip_bars(desk: Desk, bars: Sequence[Bar]) -> None:
+    """Apply bars of the book's length that call for no decision. The next one must go to `see` at once."""
+    market = desk.listed[0].market
+    for bar in bars:
+        count_bar(desk, market, bar)
+        market.price = bar.close
+    desk.seq += len(bars)

@@ -19,9 +19,10 @@ from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.skipping import horizon, skip
+from quorum.agents.skipping import horizon, skip, skip_bars
 from quorum.agents.step import see, step, stopped
 from quorum.archive.reader.event_reader import RANKS
+from quorum.replay.bar_runs import BarRuns, has_runs
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
 from quorum.schemas.base import Event
@@ -35,6 +36,8 @@ from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import Log
+from quorum.strategies.host.host import Host
+from quorum.strategies.host.strategy import StrategyHost
 
 ROWS_AT_ONCE = 4_096
 FEWEST_SKIPPED = 16
@@ -142,6 +145,40 @@ class Engine:
             self._tick(first)
 
     def _run_frame(self, frame: Frame) -> None:
+        rule = self.strategy.strategy if type(self.strategy) is Host else None
+        if rule and rule.reads_only_bars and has_runs(self.desk, frame):
+            for lo in range(0, len(frame), ROWS_AT_ONCE):
+                self._run_bars(frame, lo, min(lo + ROWS_AT_ONCE, len(frame)), rule)
+        else:
+            self._run_mixed(frame)
+
+    def _run_bars(self, frame: Frame, lo: int, hi: int, rule: StrategyHost) -> None:
+        """Take turns between single bars and runs of bars that concern only the rule."""
+        desk, runs = self.desk, BarRuns(self.desk, frame, lo, hi)
+        while lo < hi and not self.stop:
+            self._catch_up(frame.observed_at.item(lo))
+            wake_at, below, above = self._watched.get(0) or self._watch(0)
+            until = min(self._due, desk.due, wake_at) if rule.inputs.are_in_step and not self.stop else 0
+            count, target = rule.run_ahead(runs.quiet_from(lo, until, below, above))
+            if not count:
+                self._run_rows(frame, lo, lo := lo + 1)
+                continue
+            last = lo + count - 1
+            self.exchange.absorb(frame, lo, last + 1)
+            skip_bars(desk, runs.bars(lo, last))
+            see(desk, next(frame.rows(last, last + 1)))
+            self.rows, lo = self.rows + count, last + 1
+            if target:
+                rule.state([target], desk.now, self._apply)
+
+    def _catch_up(self, observed_at: int) -> None:
+        """Journal whatever comes before a row."""
+        if self._closed and observed_at > self.desk.now:
+            self._answer(self.desk.now)
+        if observed_at >= self._due or observed_at > self.desk.due:
+            self._run_until(observed_at, self._market_rank)
+
+    def _run_mixed(self, frame: Frame) -> None:
         """Take turns between single rows and skipping. The less there is to skip, the less often it is tried."""
         lo, count = 0, 1
         while lo < len(frame) and not self.stop:

@@ -7,7 +7,7 @@ from math import nan
 from typing import Any, NamedTuple
 
 from quorum.agents.indicators.averages import ema, sma
-from quorum.agents.indicators.basic import ROUNDING, change, highest, lowest, previous, ratio, typical_price
+from quorum.agents.indicators.basic import ROUNDING, highest, lowest, typical_price
 from quorum.agents.series.define import Bar, checked_period, close, formula, indicator, single, window
 
 LAMBERT = 0.015
@@ -42,7 +42,12 @@ def _strength(bar: Bar, last: _Strength = _Strength(), period: int = 14, of: flo
 @formula
 def roc(period: int = 10, of: Any = close) -> Any:
     """Rate of change over `period` bars, in percent."""
-    return 100.0 * ratio(change(period, of), previous(period, of), 0.0)
+    return _rate(window(checked_period(period) + 1, of))
+
+
+@indicator
+def _rate(bar: Bar, last: float, values: Sequence[float]) -> float:
+    return 100.0 * ((values[-1] - values[0]) / values[0]) if values[0] else 0.0
 
 
 class _Macd(NamedTuple):

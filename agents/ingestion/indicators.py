@@ -13,6 +13,7 @@ from quorum.agents.common.bars import Candle
 from quorum.agents.common.money import ZERO, exact
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.series.define import Bar
 from quorum.agents.state.trading import Market
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.fields import Regime
@@ -26,7 +27,7 @@ TURBULENT_RATIO = 1.5
 _IN_MONEY = "close", "close_before", "anchor", "anchor_before", "atr", "ema_fast", "ema_slow", "gain", "loss", "peak"
 
 
-def count_bar(desk: Desk, market: Market, bar: Candle) -> None:
+def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
     """Update the indicators with a bar that has closed."""
     count = market.bars
     market.bars, market.close_before, market.close = count + 1, market.close, bar.close
@@ -36,7 +37,7 @@ def count_bar(desk: Desk, market: Market, bar: Candle) -> None:
         _measure(market, bar, count, desk.book.features)
 
 
-def _measure(market: Market, bar: Candle, count: int, periods: FeatureSettings) -> None:
+def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:
     """Add the bar after `count` others. The first has no true range, so its range stands in until the second."""
     close, before, move = bar.close, market.close_before, market.move
     if not count:
@@ -46,9 +47,9 @@ def _measure(market: Market, bar: Candle, count: int, periods: FeatureSettings) 
     fast, slow, change = periods.ema_fast, periods.ema_slow, close - before
     market.ema_fast += (close - market.ema_fast) * (1.0 / (count + 1) if count < fast else 2.0 / (fast + 1.0))
     market.ema_slow += (close - market.ema_slow) * (1.0 / (count + 1) if count < slow else 2.0 / (slow + 1.0))
-    weight = 1.0 / min(count, periods.rsi)
-    market.gain += (max(0.0, change) - market.gain) * weight
-    market.loss += (max(0.0, -change) - market.loss) * weight
+    weight, (gain, loss) = 1.0 / min(count, periods.rsi), (change, 0.0) if change > 0.0 else (0.0, -change)
+    market.gain += (gain - market.gain) * weight
+    market.loss += (loss - market.loss) * weight
     atr, decay = (market.atr, periods.volatility_decay) if count > 1 else (0.0, 0.0)
     market.atr = atr + (max(bar.high, before) - min(bar.low, before) - atr) * (1.0 / min(count, periods.atr))
     market.variance = decay * market.variance + (1.0 - decay) * move * move

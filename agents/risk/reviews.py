@@ -85,7 +85,8 @@ def oversized(desk: Desk) -> Iterator[Holding]:
         return
     room = None
     for holding in map(desk.holdings.__getitem__, sorted(desk.active)):
-        orders = holding.orders.working.values()
+        if not (orders := holding.orders.working.values()):
+            continue
         for side in dict.fromkeys(x.terms.side for x in orders if x.terms.role == "entry" and not x.is_canceling):
             room = room or Room(desk, max(desk.equity(), ZERO) * ROUNDING)
             bounds = room.bounds(_at_own_prices(desk, holding, side), side)

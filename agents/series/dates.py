@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import lru_cache, partial
+from typing import get_type_hints
 
 import numpy as np
 
@@ -15,6 +16,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S, HOUR_S
 
 DAYS_AT_ONCE = 512
+_FIELD_TYPES = tuple(get_type_hints(Bar).values())
 _Dates = tuple[int, int, float, bool, bool, int]
 """Month, day, trading minutes, whether it is the last of its week and of its month, and days to the next session."""
 
@@ -27,26 +29,25 @@ def _dates_from(calendar: Calendar | None, first_day: int, length_s: int) -> lis
 
 
 class BarMaker:
-    """Makes the bars of one instrument and one length."""
+    """Makes the bars of one calendar and one length."""
 
-    def __init__(self, index: int, calendar: Calendar | None, length_s: int) -> None:
-        self._index, self._calendar, self._is_long = index, calendar, length_s >= DAY_S
+    def __init__(self, calendar: Calendar | None, length_s: int) -> None:
+        self._calendar, self._is_long = calendar, length_s >= DAY_S
         self._period_s = max(period_of_bars(length_s), DAY_S)
+        self._since = self._until = 0
+        """Bars that start in this span have the same dates."""
         self._opens = self._closes = self._midnight = 0
         self._weekday = weekday_of(0)
         self._dates: _Dates = 0, 0, 0.0, False, False, 0
 
-    def make(self, bar: Candle) -> Bar:
-        """Return a bar with its dates. Bars must come in order."""
+    def make(self, bar: Candle, instrument: int) -> Bar:
+        """Return an instrument's bar with its dates."""
         start = bar.start
-        if start >= self._closes:
+        if not self._since <= start < self._until:
             self._turn_to(start)
-        if (second := start - self._midnight) >= DAY_S:
-            days, second = divmod(start, DAY_S)
-            self._midnight, self._weekday = start - second, weekday_of(days)
         month, day, since_open, is_last_of_week, is_last_of_month, days_to_next = self._dates
         to_close = 0.0
-        if not self._is_long and bar.end < self._closes:
+        if bar.end < self._closes:
             since_open, to_close = (bar.end - self._opens) / 60.0, (self._closes - bar.end) / 60.0
         fields = (
             bar.open,
@@ -55,9 +56,9 @@ class BarMaker:
             bar.close,
             bar.volume,
             float(start),
-            second / HOUR_S,
+            (start - self._midnight) / HOUR_S,
             self._weekday,
-            self._index,
+            instrument,
             month,
             day,
             since_open,
@@ -69,12 +70,27 @@ class BarMaker:
         return tuple.__new__(Bar, fields)  # `Bar(...)` takes three times as long
 
     def _turn_to(self, start: int) -> None:
+        self._midnight, self._weekday = start - start % DAY_S, weekday_of(start // DAY_S)
+        self._since, self._until = start, self._midnight + DAY_S
         if not self._is_long:
             dates, opens, closes, *_ = trading_days(self._calendar)
             row = int(closes.searchsorted(start, "right"))
             start, self._opens, self._closes = dates.item(row), opens.item(row), closes.item(row)
+            self._until = min(self._until, self._closes)
         day = start // DAY_S
         self._dates = _dates_from(self._calendar, day - day % DAYS_AT_ONCE, self._period_s)[day % DAYS_AT_ONCE]
+
+
+def intraday_bars(calendar: Calendar | None, length_s: int, starts: Ints, prices: Floats) -> list[Bar]:
+    """Return what a `BarMaker` makes of many bars of a book's first instrument, which are shorter than a day.
+
+    `starts` is in s, and `prices` has rows of open, high, low, close and volume.
+    """
+    dates = date_fields(trading_days(calendar), starts, np.full(len(starts), length_s)).T
+    days, seconds = np.divmod(starts, DAY_S)
+    columns = *prices.T, starts, seconds / HOUR_S, (days + weekday_of(0)) % 7, np.zeros_like(days), *dates
+    typed = [column.astype(kind).tolist() for column, kind in zip(columns, _FIELD_TYPES, strict=True)]
+    return list(map(partial(tuple.__new__, Bar), zip(*typed, strict=True)))
 
 
 @lru_cache(32)

@@ -9,17 +9,22 @@ from operator import itemgetter
 from typing import Any
 
 from quorum.agents.series.define import Bar, Constants
-from quorum.agents.series.graph import ALL, OWN, Graph, Input, Node
+from quorum.agents.series.graph import ALL, Graph, Input, Node
 
 Bars = list[tuple[int, int, Bar]]
 """Bars that close together, each after its timeframe and its instrument's index."""
-Update = Callable[[Bar], None]
+Update = Callable[[Bars], None]
 Reader = Callable[[list[Any]], Sequence[Any]]
 
 
 def has_value(value: Any) -> bool:
     """Return whether a series has warmed up. A record or a window has once its first number has."""
-    return not isnan(value[0] if isinstance(value, tuple) else value)
+    return not isnan(value if isinstance(value, (float, int)) else value[0])
+
+
+def frozen(value: Any) -> Any:
+    """Return a value that a strategy may keep. A window is a list that changes with each bar, so it is copied."""
+    return tuple(value) if type(value) is list else value
 
 
 class Indicators:
@@ -30,36 +35,30 @@ class Indicators:
         self._order = order = sorted(range(count), key=graph.instruments.__getitem__)
         self.is_ready = [False] * (len(nodes) * count)
         """By `slot`: whether an indicator's inputs have values for good."""
-        self.values: list[Any] = [node.initial for node in nodes for _ in order]
+        self.values: list[Any] = [_filled(node, node.initial) for node in nodes for _ in order]
         """By `slot`. The settings of the series follow."""
         self.is_member = [True] * count
-        self.stages: list[list[list[list[Update]]]] = []
-        """The updates by stage, timeframe and instrument. What reads other bars comes a stage after what it reads."""
-        stage_of: list[int] = []
-        for n, node in enumerate(nodes):
-            after = (
-                stage_of[x.node] + (x.instrument != OWN or nodes[x.node].timeframes != node.timeframes)
-                for x in node.inputs
-            )
-            stage_of.append(max(after, default=0))
-            if stage_of[n] == len(self.stages):
-                self.stages.append([[[] for _ in order] for _ in graph.timeframes])
-            for k in range(count if node.kind in _UPDATES else 0):
-                for timeframe in node.timeframes:
-                    update = _UPDATES[node.kind](self, node, self.slot(Input(n), k), k)
-                    self.stages[stage_of[n]][timeframe][k].append(update)
+        self._updates = [
+            (timeframe, _UPDATES[node.kind](self, node, n * count))
+            for n, node in enumerate(nodes)
+            for timeframe in node.timeframes
+            if node.kind in _UPDATES
+        ]
 
     def update(self, bars: Bars) -> None:
-        """Take in bars that close together."""
-        for stage in self.stages:
-            for timeframe, k, bar in bars:
-                for update in stage[timeframe][k]:
-                    update(bar)
+        """Take in bars that close together: node after node, so that each finds the inputs of all instruments ready."""
+        by_timeframe, count = [bars], len(self.graph.timeframes)
+        if count > 1:
+            by_timeframe = [[] for _ in range(count)]
+            for each in bars:
+                by_timeframe[each[0]].append(each)
+        for timeframe, update in self._updates:
+            update(by_timeframe[timeframe])
 
     def saved(self, k: int) -> dict[str, bytes]:
         """Return an instrument's values as the bytes of their floats, by the keys of their nodes."""
         values = (self.values[self.slot(Input(n), k)] for n in range(len(self.nodes)))
-        numbers = (array("d", each if isinstance(each, tuple) else [each]).tobytes() for each in values)
+        numbers = (array("d", each if isinstance(each, tuple | list) else [each]).tobytes() for each in values)
         return dict(zip(self.graph.keys, numbers, strict=True))
 
     def restore(self, k: int, saved: Mapping[str, bytes]) -> None:
@@ -69,12 +68,16 @@ class Indicators:
                 slot, numbers = self.slot(Input(n), k), array("d", saved[key])
                 if len(numbers) != (1 if node.is_number else len(node.initial)):
                     raise ValueError(f"the saved value of {node.name} has another size")
-                self.values[slot] = numbers[0] if node.is_number else tuple.__new__(type(node.initial), numbers)
+                self.values[slot] = _filled(node, numbers[0] if node.is_number else numbers)
                 self.is_ready[slot] = False
 
     def slot(self, series: Input, k: int) -> int:
         """Return where `values` has a series for the `k`-th instrument, or for the one that the series names."""
         return series.node * len(self._order) + (series.instrument if series.instrument >= 0 else k)
+
+    def slots(self, series: Input) -> list[int]:
+        """Return a series' `slot` for each instrument."""
+        return [self.slot(series, k) for k in range(len(self._order))]
 
     def are_ready(self, arguments: Iterable[object], k: int) -> bool:
         """Return whether all series among some arguments have a value for an instrument."""
@@ -102,90 +105,117 @@ class Indicators:
         read: Reader = itemgetter(*places) if places[1:] else lambda values: (values[places[0]],) if places else ()
         lists = [n for n, place in enumerate(places) if isinstance(place, slice)]
 
-        def read_members(values: list[Any]) -> list[Any]:
+        windows = [n for n, place in enumerate(places) if isinstance(place, int) and self._is_window(place)]
+
+        def read_for_user(values: list[Any]) -> list[Any]:
             found = list(read(values))
-            members = [k for k in self._order if not any(isnan(found[n][k]) for n in lists)]
+            for n in windows:
+                found[n] = tuple(found[n])
+            members = [k for k in self._order if not any(isnan(found[n][k]) for n in lists)] if lists else []
             for n in lists:
                 found[n] = [found[n][k] for k in members]
             return found
 
-        return read_members if lists and is_users else read
+        return read_for_user if is_users and (lists or windows) else read
+
+    def _is_window(self, place: int) -> bool:
+        n = place // len(self._order)
+        return n < len(self.nodes) and self.nodes[n].kind == "window"
 
 
-# Each of these returns the update of one node for the `k`-th instrument.
+def _filled(node: Node, numbers: Any) -> Any:
+    """Return a number, or several, in the form in which `values` keeps a node's value."""
+    if node.is_number:
+        return numbers
+    return list(numbers) if node.kind == "window" else tuple.__new__(type(node.initial), numbers)
 
 
-def _column(indicators: Indicators, node: Node, slot: int, _: int) -> Update:
+# Each of these returns the update of one node. The `k`-th instrument's value is in the slot `first + k`.
+
+
+def _column(indicators: Indicators, node: Node, first: int) -> Update:
     values, (place,) = indicators.values, node.arguments
 
-    def update(bar: Bar) -> None:
-        values[slot] = bar[place]
+    def update(bars: Bars) -> None:
+        for _, k, bar in bars:
+            values[first + k] = bar[place]
 
     return update
 
 
-def _field(indicators: Indicators, node: Node, slot: int, k: int) -> Update:
-    values, source, place = indicators.values, indicators.slot(node.arguments[0], k), node.arguments[1]
+def _field(indicators: Indicators, node: Node, first: int) -> Update:
+    values, sources, place = indicators.values, indicators.slots(node.arguments[0]), node.arguments[1]
 
-    def update(_: Bar) -> None:
-        record = values[source]
-        if not isnan(record[0]):
-            values[slot] = record[place]
-
-    return update
-
-
-def _window(indicators: Indicators, node: Node, slot: int, k: int) -> Update:
-    values, source = indicators.values, indicators.slot(node.arguments[0], k)
-
-    def update(_: Bar) -> None:
-        if not isnan(value := values[source]):
-            values[slot] = values[slot][1:] + (value,)  # noqa: RUF005 - unpacking copies it twice more
+    def update(bars: Bars) -> None:
+        for _, k, _ in bars:
+            record = values[sources[k]]
+            if not isnan(record[0]):
+                values[first + k] = record[place]
 
     return update
 
 
-def _member(indicators: Indicators, node: Node, slot: int, k: int) -> Update:
-    values, is_member, source = indicators.values, indicators.is_member, indicators.slot(node.arguments[0], k)
+def _window(indicators: Indicators, node: Node, first: int) -> Update:
+    values, sources = indicators.values, indicators.slots(node.arguments[0])
 
-    def update(_: Bar) -> None:
-        values[slot] = values[source] if is_member[k] else nan
+    def update(bars: Bars) -> None:
+        for _, k, _ in bars:
+            if not isnan(value := values[sources[k]]):
+                window = values[first + k]
+                window.append(value)
+                del window[0]
 
     return update
 
 
-def _average(indicators: Indicators, node: Node, slot: int, k: int) -> Update:
+def _member(indicators: Indicators, node: Node, first: int) -> Update:
+    values, is_member, sources = indicators.values, indicators.is_member, indicators.slots(node.arguments[0])
+
+    def update(bars: Bars) -> None:
+        for _, k, _ in bars:
+            values[first + k] = values[sources[k]] if is_member[k] else nan
+
+    return update
+
+
+def _average(indicators: Indicators, node: Node, first: int) -> Update:
     """An exponential average starts as the mean of its first period. Until then, its seed has a mean and a count."""
     values, (period, weight) = indicators.values, node.arguments[2:]
-    seed, source = (indicators.slot(each, k) for each in node.inputs)
+    seeds, sources = map(indicators.slots, node.inputs)
 
-    def update(_: Bar) -> None:
-        last = values[slot]
-        if not isnan(last):
-            values[slot] = last + (values[source] - last) * weight
-        elif not isnan(value := values[source]):
-            mean, count = values[seed]
-            mean, count = values[seed] = mean + (value - mean) * (1.0 / (count + 1.0)), count + 1.0
-            values[slot] = mean if count >= period else nan
+    def update(bars: Bars) -> None:
+        for _, k, _ in bars:
+            last, value = values[first + k], values[sources[k]]
+            if not isnan(last):
+                values[first + k] = last + (value - last) * weight
+            elif not isnan(value):
+                mean, count = values[seeds[k]]
+                mean, count = values[seeds[k]] = mean + (value - mean) * (1.0 / (count + 1.0)), count + 1.0
+                values[first + k] = mean if count >= period else nan
 
     return update
 
 
-def _indicator(indicators: Indicators, node: Node, slot: int, k: int) -> Update:
-    values, is_ready, function = (
-        indicators.values,
-        indicators.is_ready,
-        _checked(node) if node.is_users else node.function,
-    )
-    read = indicators.reader([slot, *(indicators.place(each, k) for each in node.arguments)], is_users=node.is_users)
+def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
+    values, is_ready, is_users = indicators.values, indicators.is_ready, node.is_users
+    function, place_of_bar = _checked(node) if is_users else node.function, indicators.constant(None)
+    readers = [
+        indicators.reader(
+            [place_of_bar, first + k, *(indicators.place(x, k) for x in node.arguments)], is_users=is_users
+        )
+        for k in range(len(indicators.is_member))
+    ]
     stays_ready = all(each.instrument != ALL for each in node.inputs)
 
-    def update(bar: Bar) -> None:
-        if not is_ready[slot]:
-            if not indicators.are_ready(node.arguments, k):
-                return
-            is_ready[slot] = stays_ready
-        values[slot] = function(bar, *read(values))
+    def update(bars: Bars) -> None:
+        for _, k, bar in bars:
+            slot = first + k
+            if not is_ready[slot]:
+                if not indicators.are_ready(node.arguments, k):
+                    continue
+                is_ready[slot] = stays_ready
+            values[place_of_bar] = bar
+            values[slot] = function(*readers[k](values))
 
     return update
 
@@ -213,7 +243,7 @@ def _checked(node: Node) -> Callable[..., Any]:
     return checked
 
 
-_UPDATES: dict[str, Callable[[Indicators, Node, int, int], Update]] = {
+_UPDATES: dict[str, Callable[[Indicators, Node, int], Update]] = {
     "column": _column,
     "field": _field,
     "window": _window,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from copy import copy
 
 import numpy as np
 
@@ -50,16 +51,16 @@ def _steps_until_value(indicators: Indicators, closes: Sequence[float], now_s: i
     """Return how many steps each node needs, by instrument, if a bar of every timeframe closes at each step."""
     graph, count = indicators.graph, len(closes)
     trial, size = Indicators(graph), len(graph.nodes) * count
-    trial.values[:size] = indicators.values[:size]
+    trial.values[:size] = map(copy, indicators.values[:size])
     given = [Input(n) for n, node in enumerate(graph.nodes) if node.kind in ("tone", "published")]
-    makers = [(t, k, s, BarMaker(k, None, s)) for t, s in enumerate(graph.timeframes) for k in range(count)]
+    makers = [(t, k, s, BarMaker(None, s)) for t, s in enumerate(graph.timeframes) for k in range(count)]
     steps, cold = np.zeros(size, np.int64), list(range(size))
     with suppress(Exception):  # a user's indicator may fail on invented prices
         for step in range(max(MAX_TRIAL_VALUES // size, LEAST_TRIAL_BARS)):
             if not (cold := [slot for slot in cold if not has_value(trial.values[slot])]):
                 break
             steps[cold] += 1
-            bars = [(t, k, maker.make(_invented(closes[k], now_s, s, step, k))) for t, k, s, maker in makers]
+            bars = [(t, k, maker.make(_invented(closes[k], now_s, s, step, k), k)) for t, k, s, maker in makers]
             for series in given:
                 for _, k, bar in bars:
                     trial.values[trial.slot(series, k)] = bar.close

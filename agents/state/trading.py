@@ -6,6 +6,7 @@ Arithmetic on decimals needs `money.CONTEXT`, which `step` provides.
 
 from __future__ import annotations
 
+import dataclasses
 from decimal import Decimal
 from typing import Literal
 
@@ -26,8 +27,9 @@ from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
 # Written by `ingestion`
 
 
-class Market(Struct):
-    """What is known of an instrument's prices."""
+@dataclasses.dataclass(slots=True)
+class Market:
+    """What is known of an instrument's prices. Every row writes to it, which takes longer with a `Struct`."""
 
     price: float = 0.0
     price_before: float = 0.0
@@ -70,7 +72,7 @@ class Market(Struct):
     """The highest close."""
     spread: float | None = None
     """For a future: how much more the next contract cost when both last had a price at the same time."""
-    actions: dict[str, int] = {}
+    actions: dict[str, int] = dataclasses.field(default_factory=dict)
     """Time of the last corporate action of each kind."""
 
     @property
@@ -167,6 +169,8 @@ class Breakers(Struct):
     """Until then, the journal has only what was observed during an outage."""
     changed_limits: dict[str, float] = {}
     """The limits that operators have changed, by name."""
+    suspended: dict[str, dict[str, Constraint]] = {}
+    """By instrument that has left the book, the breakers that were open on it. They open again if it returns."""
 
 
 # Written by `goals`
@@ -322,7 +326,17 @@ class Goal(Struct):
 
 
 Why = Literal[
-    "stop", "take-profit", "time limit", "limit exit", "exit", "closed", "gone", "passed", "refused", "manual"
+    "stop",
+    "take-profit",
+    "time limit",
+    "limit exit",
+    "exit",
+    "closed",
+    "gone",
+    "passed",
+    "refused",
+    "manual",
+    "long only",
 ]
 """`exit`: by the book's `exits`. `closed`: by a constraint or from outside. `passed`: the price was beyond the entry's
 own stop or take-profit. `manual`: an operator has traded the instrument."""

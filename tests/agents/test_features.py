@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Sequence
 from itertools import pairwise
 from math import exp
@@ -74,7 +75,7 @@ def shown(market: trading.Market) -> PricePart:
 
 def indicators(market: trading.Market) -> list[float]:
     """Return what depends only on closed bars."""
-    names = market.__struct_fields__
+    names = [each.name for each in dataclasses.fields(market)]
     return [market.bars, *(getattr(market, name) for name in names[names.index("close") : names.index("peak") + 1])]
 
 
@@ -250,7 +251,7 @@ def test_late_and_repeated_bars_are_ignored(history: Bars, seed: int) -> None:
     for i, event in enumerate(events):
         sent += [event, *random.choices(events[: i + 1], k=random.randrange(3))]
     market, plain = market_after(*sent), market_after(*events)
-    assert replace(market, priced_at=plain.priced_at) == plain
+    assert dataclasses.replace(market, priced_at=plain.priced_at) == plain
     assert bool(desk_after(*sent).closed) == (sent.index(sent[-1]) == len(sent) - 1)
 
 

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from copy import copy
 from decimal import localcontext
+from functools import cache
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -94,7 +95,8 @@ class Inputs:
         self.is_aligned = any(each.instrument != OWN for each in compared)
         """Whether series of several instruments are compared. A missing bar then repeats the last close."""
         self._given = [(Input(n), x) for n, x in enumerate(graph.nodes) if x.kind in ("tone", "published", "position")]
-        self._makers = [[BarMaker(x.index, x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
+        maker_of = cache(BarMaker)
+        self._makers = [[maker_of(x.calendar, length_s) for x in desk.listed] for length_s in graph.timeframes]
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
         self.indicators, self.published = Indicators(graph), Published(desk, graph.series)
@@ -107,6 +109,8 @@ class Inputs:
         self._forming: list[dict[int, Candle | None]] = [{} for _ in names]
         self._dividends: list[tuple[str, float]] = []
         """Instrument and amount of those that have come after a bar which is still waiting."""
+        self._estimate: tuple[object, list[int]] | None = None
+        """What `bars_needed` was last estimated from, and the result. A live book asks at every bar."""
 
     def _argument(self, name: str, value: object) -> object:
         if isinstance(value, history):
@@ -123,8 +127,13 @@ class Inputs:
 
     def bars_needed(self) -> list[int]:
         """Return about how many of the book's bars must close until all series have values, by instrument."""
-        closes = [bar.close if bar else 0.0 for bar in self._last]
-        return bars_until_warm(self.indicators, self.read, closes, self.desk.now // NS_PER_S)
+        indicators, now_s = self.indicators, self.desk.now // NS_PER_S
+        cold = {k: bar for k, bar in enumerate(self._last) if self.is_aligned or not indicators.are_ready(self.read, k)}
+        basis = now_s // self.desk.bar_s, cold
+        if self._estimate is None or self._estimate[0] != basis:
+            closes = [bar.close if bar else 0.0 for bar in self._last]
+            self._estimate = basis, bars_until_warm(indicators, self.read, closes, now_s)
+        return self._estimate[1]
 
     @property
     def bars_of_history(self) -> int:
@@ -162,10 +171,26 @@ class Inputs:
                 self._last[k] = seen if seen.start == last.start else last
                 continue
             self._last[k] = seen
-            bars.append((0, k, self._makers[0][k].make(seen)))
+            bars.append((0, k, self._makers[0][k].make(seen, k)))
             if len(self._makers) > 1:
                 self._extend_longer(holding, seen, overdue, bars)
         return (overdue, bars) if overdue else (bars,) if bars else ()
+
+    @property
+    def follow_from_bars(self) -> bool:
+        """Whether they all follow from bars of the book's length."""
+        return not self._given and len(self._makers) == 1
+
+    @property
+    def are_in_step(self) -> bool:
+        """Whether the first instrument's next bars can go straight to `update`, as `rounds` would change nothing."""
+        last, is_plain = self._last[0], self.shares[0] == 1.0 and not self._follows_members
+        return is_plain and last is not None and last.end == self.desk.listed[0].market.closed_until
+
+    def note_last(self, bar: Bar) -> Candle:
+        """Remember and return the last of such bars."""
+        last = self._last[0] = Candle(int(bar.time), int(bar.time) + self.desk.bar_s, *bar[:5])
+        return last
 
     def _of_universe(self, closed: Closed) -> Closed:
         """Note who is a member. If series are aligned, fill in the bars of members and of those that have just left."""
@@ -189,7 +214,7 @@ class Inputs:
             forming[length_s] = extend(forming.get(length_s), part, holding.calendar, length_s, longer)
             for bar in longer:
                 (overdue if bar.end <= part.start else bars).append(
-                    (timeframe, k, self._makers[timeframe][k].make(bar))
+                    (timeframe, k, self._makers[timeframe][k].make(bar, k))
                 )
 
     def update(self, bars: Bars, now: int) -> None:
@@ -289,6 +314,7 @@ class Inputs:
     def restore(self, saved: SavedInputs) -> None:
         """Continue from a state. If that was saved under other settings, take what still applies."""
         holdings, has_same_bars = self.desk.holdings, saved.bar_s == self.desk.bar_s
+        self._estimate = None
         self._follows_members |= any(map(is_delisted, self.desk.listed))
         for name, each in saved.instruments.items():
             if name in holdings:

@@ -47,6 +47,10 @@ class Moments:
 
     def complete(self, closed: Closed, now: int) -> Iterator[Closed]:
         """Take the bars that have closed at this moment. Yield those of each period that is complete or overdue."""
+        if not self.bars and len(closed) == len(self._missed) and len({bar.start for _, bar in closed}) == 1:
+            self._missed, self._start = dict.fromkeys(self._missed, 0), closed[0][1].start  # all have come at once
+            yield closed
+            return
         for holding, bar in sorted(closed, key=lambda each: each[1].start):
             if self.bars and (holding in self.bars or bar.start >= self._start + self._desk.bar_s):
                 yield self._release()

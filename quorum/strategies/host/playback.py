@@ -14,6 +14,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.ingestion.corporate_actions import record_action
 from quorum.agents.ingestion.prices import record_row
 from quorum.agents.series.define import Bar
+from quorum.agents.series.streaming import frozen
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
 from quorum.strategies.host.inputs import Inputs, Parameters
@@ -60,7 +61,7 @@ class Playback:
     def values(self, bar: Bar) -> list[float]:
         """Return the values of the parameters that are series, for the bar that was just yielded."""
         indicators = self.inputs.indicators
-        return [indicators.values[indicators.slot(each, bar.instrument)] for each in self.inputs.read]
+        return [frozen(indicators.values[indicators.slot(each, bar.instrument)]) for each in self.inputs.read]
 
     def _take(self, now: int) -> Iterator[Bar]:
         inputs, closed, self._closed = self.inputs, self._closed, []

@@ -19,6 +19,7 @@ from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.series.define import Want
 from quorum.agents.series.graph import ALL, Input, is_record
 from quorum.agents.series.portfolio import ROUNDING, Day, PortfolioDefinition
+from quorum.agents.series.streaming import frozen
 from quorum.schemas.base import NS_PER_S, base_of
 from quorum.schemas.events.targets import Target
 from quorum.schemas.zones import DAY_S
@@ -106,8 +107,8 @@ class Portfolio:
         if type(argument) is not Input:
             return argument
         if argument.instrument != ALL:
-            return values[slot(argument, 0)]
-        return {self._inputs.symbols[each.index]: values[slot(argument, each.index)] for each in members}
+            return frozen(values[slot(argument, 0)])
+        return {self._inputs.symbols[each.index]: frozen(values[slot(argument, each.index)]) for each in members}
 
     def _day(self, closed: Closed, members: list[Holding]) -> Day:
         desk, symbols, (holding, bar) = self._desk, self._inputs.symbols, closed[-1]

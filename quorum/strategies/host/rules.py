@@ -98,8 +98,11 @@ class Rule:
         for name, each in state.items():
             self._values[self._declared[name]] = each
 
-    def answer(self, bar: Bar) -> Target | None:
-        """Call the rule. Return its target if that has changed. Raises AnswerError, or whatever the rule raises."""
+    def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
+        """Call the rule. Return its target if that has changed. Raises AnswerError, or whatever the rule raises.
+
+        `price` is the market's, if the desk has not seen it yet.
+        """
         if not (self._is_ready or self._becomes_ready()):
             return None
         if self._is_routed:
@@ -111,14 +114,14 @@ class Rule:
         answer = self._function(bar, memory.last, *self._read(self._values))
         if type(answer) is tuple and self._record is not None and has_state(answer, self._values[self._record]):
             answer, self._values[self._record] = answer
-        if answer is None or (isinstance(answer, _NUMBERS) and answer == memory.last):
+        if answer is memory.last or answer is None or (isinstance(answer, _NUMBERS) and answer == memory.last):
             memory.locked = 0
             if memory.must_state:
-                return self._target("") if memory.standing else self._restate(memory.last)
+                return self._target("") if memory.standing else self._restate(memory.last, now, price)
             return self._target("an order has lapsed") if has_lapsed else None
         if memory.locked and type(answer) is Want and answer.position * memory.locked > 0.0:
             return None
-        return self._restate(answer) or (self._target("an order has lapsed") if has_lapsed else None)
+        return self._restate(answer, now, price) or (self._target("an order has lapsed") if has_lapsed else None)
 
     def _becomes_ready(self) -> bool:
         inputs, k = self._inputs, self._holding.lead.index
@@ -228,7 +231,7 @@ class Rule:
 
     # A new answer
 
-    def _restate(self, answer: Any) -> Target | None:
+    def _restate(self, answer: Any, now: int, price: float) -> Target | None:
         memory = self.memory
         wants, note = [*map(checked, answer)] if type(answer) in (list, tuple) else [checked(answer)], ""
         if len(wants) > MAX_LEGS:
@@ -243,17 +246,19 @@ class Rule:
             wants, note = [want for want in wants if want.position > 0.0] or [Want(0.0)], NOT_SHORTABLE
         rests = any(want.limit or want.trigger for want in wants)
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
-        memory.standing = self._oriented(wants) if rests else [*map(Standing, wants)]
+        memory.standing = (
+            self._oriented(wants, price or self._holding.market.price) if rests else [*map(Standing, wants)]
+        )
         memory.may_lapse, memory.has_traded = rests and any(each.bars_left for each in memory.standing), False
         if is_same and not memory.must_state:
             return None
         side_before = sign(memory.last)
         self._set_last()
         if has_turned := sign(memory.last) != side_before:
-            memory.turned_at, memory.turned_from = self._desk.now, side_before
+            memory.turned_at, memory.turned_from = now, side_before
         minutes = max([want.minutes or 0.0 for want in wants], default=0.0)
         if has_turned or minutes not in (0.0, memory.minutes):
-            until = self._holding.clock.after(self._desk.now, ceil(minutes * NS_PER_MIN)) if minutes else 0
+            until = self._holding.clock.after(now, ceil(minutes * NS_PER_MIN)) if minutes else 0
             memory.minutes, memory.until = minutes, min(until, LATEST_NS - 1)
         return self._target(as_name(wants[0].reason) if wants and wants[0].reason else note)
 
@@ -267,13 +272,13 @@ class Rule:
         memory.locked = 0
         return wants
 
-    def _oriented(self, wants: list[Want]) -> list[Standing]:
+    def _oriented(self, wants: list[Want], price: float) -> list[Standing]:
         """Decide which limit orders are exits, and how long each order rests.
 
         An exit wants less than is held once any market order is done, or less than an earlier Want at a better price
         than the market's. The orders of an answer that is repeated keep their roles, whatever has filled since.
         """
-        price, held = self._holding.market.price * self._inputs.shares[self._holding.index], self._held()
+        price, held = price * self._inputs.shares[self._holding.index], self._held()
         now, most = next((want.position for want in wants if not (want.limit or want.trigger)), held), 0.0
         is_repeated = [*map(_ORDER, wants)] == [_ORDER(each.want) for each in self.memory.standing]
         expiry_s, standing = self._desk.book.strategy.limit_expiry_s or 0, []

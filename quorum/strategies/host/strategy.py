@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec import Struct
 
 from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.desk import Desk
 from quorum.agents.goals.restating import spread_of
-from quorum.agents.series.define import Definition
+from quorum.agents.series.define import Bar, Definition
 from quorum.agents.series.portfolio import PortfolioDefinition
 from quorum.agents.series.streaming import Bars
 from quorum.agents.settings import strategy_of
@@ -92,15 +92,40 @@ class StrategyHost:
         for timeframe, k, bar in bars:
             if timeframe == inputs.timeframe and inputs.indicators.is_member[k] and (rule := asked[k]):
                 try:
-                    if (target := rule.answer(bar)) and k not in self._successors:
+                    if (target := rule.answer(bar, self._desk.now)) and k not in self._successors:
                         targets.append(target)
                 except (Exception, SystemExit) as error:  # noqa: BLE001 - raised below
                     errors.append((error, k))
         if targets:
-            self._state(sorted(targets, key=lambda each: each.instrument), now, journal)
+            self.state(sorted(targets, key=lambda each: each.instrument), now, journal)
         for first, k in errors:
             self._locate(first, period, k)
             raise first
+
+    @property
+    def reads_only_bars(self) -> bool:
+        """Whether this is a rule for one instrument that needs nothing but its bars to answer them."""
+        return len(self._asked) == 1 and self._asked[0] is not None and self.inputs.follow_from_bars
+
+    def run_ahead(self, bars: Iterable[tuple[Bar, int]]) -> tuple[int, Target | None]:
+        """Answer bars that the desk has not seen yet, each with its time, until the target changes.
+
+        Return how many that were, and the new target. `state` it once the desk has caught up.
+        """
+        inputs, answer, count, target = self.inputs, self._rules[0].answer, 0, None
+        for bar, now in bars:
+            count += 1
+            try:
+                inputs.update([(0, 0, bar)], now)
+                target = answer(bar, now, bar.close)
+            except (Exception, SystemExit) as error:
+                self._locate(error, [(self._desk.listed[0], inputs.note_last(bar))], 0)
+                raise
+            if target:
+                break
+        if count:
+            inputs.note_last(bar)
+        return count, target
 
     def _rebalance(self, portfolio: Portfolio, period: Closed, now: int, journal: Journal) -> None:
         try:
@@ -109,13 +134,14 @@ class StrategyHost:
             self._locate(error, period, None)
             raise
         if targets is not None:
-            self._state(targets, now, journal)
+            self.state(targets, now, journal)
 
     def _locate(self, error: BaseException, period: Closed, k: int | None) -> None:
         name = "" if k is None else f" of {self._desk.listed[k].name}"
         locate(error, self.file, f"on the bar{name} that opened at {moment(period[0][1].start * NS_PER_S)} UTC")
 
-    def _state(self, targets: list[Target], now: int, journal: Journal) -> None:
+    def state(self, targets: list[Target], now: int, journal: Journal) -> None:
+        """Pass targets to the journal, as the answer to its newest entry."""
         book, seq, portfolio = self._desk.book.name, self._desk.seq, self._portfolio
         journal(
             TargetsStated(

@@ -1,0 +1,62 @@
+"""Prepares the intraday bars of one instrument as columns, so that a rule can answer them ahead of the desk.
+
+Most bars change neither the target nor an order. The desk and the venue then only need to hear of the last one.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+
+import numpy as np
+
+from quorum.agents.common.frame import BAR, Frame
+from quorum.agents.desk import Desk
+from quorum.agents.series.dates import intraday_bars
+from quorum.agents.series.define import Bar
+from quorum.agents.skipping import can_skip_bars
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+
+SHORTEST_RUN = 4
+"""Number of bars between two equity marks from which this pays."""
+
+
+def has_runs(desk: Desk, frame: Frame) -> bool:
+    """Return whether a book can skip bars, and a frame has only punctual ones of its length that do not overlap."""
+    bar_ns = desk.bar_s * NS_PER_S
+    if not can_skip_bars(desk) or SHORTEST_RUN * bar_ns > min(desk.book.mark_every_min * NS_PER_MIN, NS_PER_DAY):
+        return False
+    is_plain = (frame.kind == BAR) & (frame.values[:, 5] == bar_ns) & (frame.observed_at == frame.occurred_at)
+    is_new = frame.number.item(0) >= desk.listed[0].market.closed_until * NS_PER_S
+    return is_new and bool(
+        is_plain.all() and (np.diff(frame.number) >= bar_ns).all() and np.diff(frame.observed_at).all()
+    )
+
+
+class BarRuns:
+    """The rows [lo, hi) of a frame that `has_runs`, as a rule sees them."""
+
+    def __init__(self, desk: Desk, frame: Frame, lo: int, hi: int) -> None:
+        self._holding, self._lo, starts = desk.listed[0], lo, frame.number[lo:hi] // NS_PER_S
+        self._bars = intraday_bars(self._holding.calendar, desk.bar_s, starts, frame.values[lo:hi, :5])
+        self._times: list[int] = frame.observed_at[lo:hi].tolist()
+
+    def bars(self, lo: int, hi: int) -> list[Bar]:
+        """Return the bars of some rows."""
+        return self._bars[lo - self._lo : hi - self._lo]
+
+    def quiet_from(self, row: int, until: int, below: float, above: float) -> Iterator[tuple[Bar, int]]:
+        """Yield bars with their times while they end before `until`, stay between two prices, and need no decision.
+
+        The last row is never among them, because the next frame may have more rows of its moment.
+        """
+        holding, first = self._holding, row - self._lo
+        end = min(
+            bisect_left(self._times, until), first + holding.wake_bar - holding.market.bars - 1, len(self._bars) - 1
+        )
+        below, above = max(below, holding.quiet_from), min(above, holding.quiet_to)
+        for n in range(first, end):
+            bar = self._bars[n]
+            if bar.low <= below or bar.high >= above:
+                return
+            yield bar, self._times[n]

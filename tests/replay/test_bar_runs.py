@@ -1,0 +1,61 @@
+"""A rule that answers bars ahead of the desk leaves the same log and the same state as one that goes row by row."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import numpy as np
+import pytest
+
+from quorum.agents.common.bars import Candle
+from quorum.agents.common.calendar import calendar_of
+from quorum.agents.series.dates import BarMaker, intraday_bars
+from quorum.agents.step import see
+from quorum.connectors.files.calendars import stored
+from quorum.schemas.book.hours import TradingHours
+from tests.replay.market import IDS, Market, engine_of
+from tests.replay.memorylog import MemoryLog
+from tests.strategies.rules import rule_book, rule_file
+
+ON_CROSS = "side = LONG if fast > slow else SHORT\nreturn last if side == last else {}"
+CASES: dict[str, tuple[str, dict[str, Any]]] = {
+    "market": ("side", {}),
+    "bracket": ("Want(side, stop_pct=0.4, take_profit_pct=0.6)", {}),
+    "lapsing limit": ("Want(side, limit=bar.close * (1 - side * 0.002), bars=7)", {}),
+    "time limit": ("Want(side, minutes=11)", {}),
+    "trailing": ("Want(side, trail_pct=0.5)", {}),
+    "stop in ATRs": ("side", {"strategy": {"stop_atr": 3.0}, "venue": {"latency_ms": 150}}),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_skipping_bars_changes_nothing(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    answer, settings = CASES[case]
+    book = rule_book(rule_file(ON_CROSS.format(answer), "fast=ema(9), slow=sma(30)"), IDS[:1], **settings)
+    market, seen = Market(7, minutes=900, instruments=1), list[object]()
+
+    def counted(desk: Any, row: Any) -> object:
+        seen.append(row)
+        return see(desk, row)
+
+    def replayed() -> tuple[object, list[bytes]]:
+        engine = engine_of(book, log := MemoryLog())
+        states = [engine.checkpoint() for _ in engine.run(market.frames(97), market.inputs)]
+        assert engine.desk.accounts.fills.booked
+        return log.lines, states
+
+    monkeypatch.setattr("quorum.replay.engine.see", counted)
+    skipping = replayed()
+    assert len(seen) < 0.7 * len(market.number)
+    monkeypatch.setattr("quorum.replay.engine.has_runs", lambda *_: False)
+    assert replayed() == skipping
+
+
+@pytest.mark.parametrize("name", ["", "XNYS", "XTKS"])
+def test_bars_from_columns_equal_those_made_one_by_one(name: str) -> None:
+    calendar = calendar_of(msgspec.convert(stored(name), TradingHours)) if name else None
+    starts, maker = 1_708_900_200 + 900 * np.arange(1_600), BarMaker(calendar, 900)  # a month's end, and summer time
+    bars = intraday_bars(calendar, 900, starts, np.tile([2.0, 4.0, 1.0, 3.0, 9.0], (len(starts), 1)))
+    for bar, start in zip(bars, starts.tolist(), strict=True):
+        assert repr(bar) == repr(maker.make(Candle(start, start + 900, 2.0, 4.0, 1.0, 3.0, 9.0), 0))

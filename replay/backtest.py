@@ -10,8 +10,6 @@ from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-import numpy as np
-
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.agents.consensus.chart import Chart
 from quorum.agents.desk import Desk
@@ -65,12 +63,12 @@ def _frames(archive: Archive, bar_s: int) -> Iterator[Frame]:
 
 def check_bars(place: object, frames: Iterable[Frame], bar_s: int) -> None:
     """Raise ArchiveError if market data begins with bars, and has neither trades nor bars that add up to `bar_s`."""
-    lengths_s = np.empty(0)
+    lengths_s = set[float]()
     for frame in frames:  # the first years may have only bars of other lengths
-        lengths_s = np.union1d(lengths_s, frame.values[frame.kind == BAR, 5] / NS_PER_S)
-        if not len(lengths_s) or (bar_s % lengths_s == 0).any() or TRADE in frame.kind:
+        lengths_s.update((frame.values[frame.kind == BAR, 5] / NS_PER_S).tolist())
+        if not lengths_s or any(bar_s % length == 0 for length in lengths_s) or TRADE in frame.kind:
             return
-    if found := ", ".join(f"{length:g} s" for length in lengths_s):
+    if found := ", ".join(f"{length:g} s" for length in sorted(lengths_s)):
         raise ArchiveError(
             f"{place}: its bars last {found}, but features.bar_s is {bar_s};"
             " set it to the length of the bars, or a multiple of it"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import atexit
 import os
 import signal
 import sys
@@ -17,6 +18,7 @@ from loky.backend.context import LokyContext
 from loky.backend.process import LokyProcess
 
 from quorum.connectors.files.consent import Handover
+from quorum.runtime.garbage_collection import freeze, tune_collector
 from quorum.runtime.import_path import make_safe, safe_variables
 
 Task = TypeVar("Task")
@@ -133,6 +135,8 @@ def _follow(parent: int, handover: Handover) -> None:
             time.sleep(ORPHAN_CHECK_S)
         os._exit(1)
 
+    tune_collector(has_batches=True)
+    atexit.register(freeze)
     handover.accept()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=watch, daemon=True).start()

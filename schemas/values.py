@@ -53,7 +53,11 @@ Known = Literal["nothing", "types", "printable"]
 @cache
 def record_test(kind: type[msgspec.Struct], known: Known = "nothing") -> Test:
     """Return the check for the fields of a record type."""
-    left = (field for field in struct_of(kind).fields if known == "nothing" or _is_open(field.type, known))
+    return _fields_test(struct_of(kind), known)
+
+
+def _fields_test(kind: inspect.StructType, known: Known = "nothing") -> Test:
+    left = (field for field in kind.fields if known == "nothing" or _is_open(field.type, known))
     tests = tuple((field.name, field.encode_name, field.default, _test_of(field.type)) for field in left)
 
     def test(record: Record) -> Fault | None:
@@ -239,13 +243,13 @@ def _items_test(test_name: Test | None, test_item: Test, extra: dict[str, Any]) 
     return test
 
 
-def _part_test(kinds: tuple[type, ...]) -> Test:
-    tests = {kind: record_test(kind) for kind in kinds}
+def _part_test(*kinds: inspect.StructType) -> Test:
+    tests: dict[type, Test] = {kind.cls: _fields_test(kind) for kind in kinds}
 
     def test(value: Record) -> Fault | None:
         test_part = tests.get(type(value))
         if test_part is None:
-            return _wrong(value, f"one of {', '.join(kind.__name__ for kind in kinds)}")
+            return _wrong(value, f"one of {', '.join(kind.__name__ for kind in tests)}")
         fault = test_part(value)
         return Fault(f".{fault.path}", fault.reason) if fault else None
 
@@ -259,7 +263,7 @@ def _union_test(kinds: tuple[Any, ...]) -> Test:
         test_word, test_record = map(_test_of, present)
         return lambda value: (test_word if type(value) is str else test_record)(value)
     if len(present) > 1:
-        return _part_test(tuple(kind.cls for kind in present))
+        return _part_test(*present)
     test_present = _test_of(present[0])
     return lambda value: None if value is None else test_present(value)
 
@@ -284,7 +288,7 @@ _BUILDERS: dict[type[inspect.Type], Callable[[Any, dict[str, Any]], Test]] = {
     inspect.BytesType: lambda _, __: _bytes_fault,
     inspect.AnyType: lambda _, __: _json_fault,  # only in books
     inspect.LiteralType: lambda kind, _: _word_test(kind.values),
-    inspect.StructType: lambda kind, _: _part_test((kind.cls,)),
+    inspect.StructType: lambda kind, _: _part_test(kind),
     inspect.UnionType: lambda kind, _: _union_test(kind.types),
     inspect.VarTupleType: lambda kind, extra: _items_test(None, _test_of(kind.item_type), extra),
     inspect.DictType: lambda kind, extra: _items_test(_test_of(kind.key_type), _test_of(kind.value_type), extra),

@@ -7,9 +7,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from quorum.connectors.files import lazy_compute as pc
 from quorum.connectors.files.size_limits import FREE_BYTES, check_unpacked
 
 _NUMBER_BYTES = 8

@@ -6,6 +6,8 @@ drawing single days would destroy.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
@@ -13,6 +15,8 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 
 SAMPLES = 2000
+SAMPLES_AT_ONCE = 25
+"""So many fit the processor's cache. The draws do not depend on it."""
 
 
 class Interval(NamedTuple):
@@ -24,12 +28,18 @@ class Interval(NamedTuple):
 
 def stationary_indices(rows: int, samples: int = SAMPLES, *, block: float | None = None, seed: int = 0) -> Ints:
     """Return row numbers of shape [samples, rows]. `block` is the mean length of a block; by default ∛rows."""
-    random, place = np.random.default_rng(seed), np.arange(rows)
-    is_start = random.random((samples, rows)) * (block or rows ** (1 / 3)) < 1
-    began = np.maximum.accumulate(is_start * place, axis=1)
-    first = np.take_along_axis(random.integers(rows, size=(samples, rows)), began, axis=1)
-    indices: Ints = (first + place - began) % rows
-    return indices
+    return np.concatenate([*_batches(rows, samples, block, seed)])
+
+
+def _batches(rows: int, samples: int, block: float | None, seed: int) -> Iterator[Ints]:
+    random, place, length = np.random.default_rng(seed), np.arange(rows), block or rows ** (1 / 3)
+    shapes = [(min(SAMPLES_AT_ONCE, samples - done), rows) for done in range(0, samples, SAMPLES_AT_ONCE)]
+    for is_start in [random.random(shape) * length < 1 for shape in shapes]:
+        is_start[:, :1] = True
+        starts = np.flatnonzero(is_start)
+        shifts = random.integers(rows, size=is_start.size)[starts] - starts % rows
+        shifted = place + shifts.repeat(np.diff(starts, append=is_start.size)).reshape(is_start.shape)
+        yield place.take(shifted, mode="wrap")
 
 
 class Resamples:
@@ -37,9 +47,10 @@ class Resamples:
 
     def __init__(self, rows: int, block: float | None = None, seed: int = 0) -> None:
         """Draw the rows; see `stationary_indices`."""
-        drawn = stationary_indices(rows, block=block, seed=seed)
-        self.counts = np.array([np.ones(rows), *(np.bincount(each, minlength=rows) for each in drawn)])
+        self.counts: Floats = np.ones((1 + SAMPLES, rows))
         """How often each row occurs in the sample, and in each resample."""
+        for n, drawn in enumerate(chain.from_iterable(_batches(rows, SAMPLES, block, seed)), 1):
+            self.counts[n] = np.bincount(drawn, minlength=rows)
 
     def means(self, values: Floats) -> Floats:
         """Return the means of the values."""

@@ -37,7 +37,7 @@ def freeze() -> None:
 
 
 def tune_collector(*, has_batches: bool) -> None:
-    """Make full collections rare in a live process, because each stops all roles for over 100 ms.
+    """Make full collections rare in a live process or a worker, because each stops all work for over 100 ms.
 
     A batch of records frees itself unless a collection makes it old, so the threshold is above its size. Without
     batches, young objects are collected a few at a time, in under a millisecond.

@@ -19,7 +19,6 @@ from typing import BinaryIO, NamedTuple, TypeAlias
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 import pyarrow.csv as pa_csv
 import pyarrow.json as pa_json
 import pyarrow.parquet as pq
@@ -38,6 +37,7 @@ from quorum.archive.reader.row_groups import (
     spans,
     zones,
 )
+from quorum.connectors.files import lazy_compute as pc
 from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, read_parquet, repeated_texts
 from quorum.connectors.files.size_limits import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened

@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.archive.column_checks import CHECKS, faults
 from quorum.archive.layout import by_value
 from quorum.archive.reader.files import SourceFile, parts
+from quorum.connectors.files import lazy_compute as pc
 from quorum.schemas.base import MARKET
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

@@ -10,6 +10,7 @@ import typer
 
 from quorum.cli.options import Archive, Cassette, End, Overrides, Start, Verdicts, refuse_options
 from quorum.cli.printing import emphasize, fail, print_caveats, print_table, say
+from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import check_not_varied, parse_vary
@@ -56,12 +57,13 @@ def sweep(
 
     Example: quorum sweep examples/matrix.yaml
     """
-    from quorum.connectors.files.strict_yaml import read_yaml
-    from quorum.replay.settings import Sources
-    from quorum.research.experiments.sweep import settings_of
-    from quorum.research.experiments.sweep_runner import PAGE, run_sweep
-    from quorum.storage.book.files import build_book, read_settings
-    from quorum.storage.book.read_errors import reading
+    with gc_paused(is_lasting=True):
+        from quorum.connectors.files.strict_yaml import read_yaml
+        from quorum.replay.settings import Sources
+        from quorum.research.experiments.sweep import settings_of
+        from quorum.research.experiments.sweep_runner import PAGE, run_sweep
+        from quorum.storage.book.files import build_book, read_settings
+        from quorum.storage.book.read_errors import reading
 
     with reading(file):
         written = read_yaml(file)

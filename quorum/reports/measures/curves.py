@@ -46,13 +46,13 @@ def daily_returns(times: Ints, values: Floats, periods_per_year: int, priced_day
     Empty if equity was at or below zero at some midnight, because later returns are undefined.
     """
     closes = _closes(times, values, counted_days(times, periods_per_year, priced_days))
-    return () if min(closes[:-1], default=0) <= 0 else _changes(closes)
+    return () if (closes[:-1] <= 0).any() else _changes(closes)
 
 
 def returns_on(days: Ints, times: Ints, values: Floats) -> tuple[float, ...]:
     """Return one return for each of the days, whatever happened: ruin is -1, and the days after it are 0."""
-    closes = np.array(_closes(times, values, days))
-    return _changes(np.where(np.minimum.accumulate(closes) > 0, closes, 0.0).tolist())
+    closes = _closes(times, values, days)
+    return _changes(np.where(np.minimum.accumulate(closes) > 0, closes, 0.0))
 
 
 def counted_days(times: Ints, periods_per_year: int, priced_days: Ints) -> Ints:
@@ -80,27 +80,34 @@ def returns_per_year(days: Ints | Sequence[int], periods_per_year: int) -> int:
     step = _usual_step(days)
     if step == 1:
         return periods_per_year
-    steps = np.diff(np.unique(days))  # weekends and holidays lengthen some, and longer ones are holes in the data
+    steps = _steps(days)  # weekends and holidays lengthen some, and longer ones are holes in the data
     mean = float(steps[steps <= step + LONGEST_WEEKEND_DAYS].mean())
     return max(1, round(365 / (mean if step % 7 else max(mean, step))))  # a week that ends on Thursday is still one
 
 
+def _steps(days: Ints | Sequence[int]) -> Ints:
+    """Return the number of days from each distinct day to the next."""
+    steps: Ints = np.diff(np.sort(days))
+    return steps[steps > 0]
+
+
 def _usual_step(days: Ints | Sequence[int]) -> int:
     """Return the median number of days from one to the next. A single step may be a weekend, and counts as 1."""
-    steps = np.sort(np.diff(np.unique(days)))
+    steps = np.sort(_steps(days))
     return int(steps[(len(steps) - 1) // 2]) if len(steps) > 1 else 1
 
 
-def _closes(times: Ints, values: Floats, days: Ints) -> list[float]:
+def _closes(times: Ints, values: Floats, days: Ints) -> Floats:
     """Return the first value, and the last one of each day."""
     if len(days) == 0:
-        return []
+        return values[:0]
     last = np.append(np.searchsorted(_ending(times) // NS_PER_DAY, days[1:], side="left"), len(times)) - 1
-    return [float(values[0]), *values[np.maximum(last, 0)].tolist()]
+    return np.append(values[0], values[np.maximum(last, 0)])
 
 
-def _changes(closes: Sequence[float]) -> tuple[float, ...]:
-    return tuple(after / before - 1 if before else 0.0 for before, after in pairwise(closes))
+def _changes(closes: Floats) -> tuple[float, ...]:
+    before, after = closes[:-1], closes[1:]
+    return tuple((np.divide(after, before, out=np.ones(len(after)), where=before != 0) - 1).tolist())
 
 
 def _weekday(days: Ints) -> Ints:

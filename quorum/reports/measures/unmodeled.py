@@ -81,7 +81,7 @@ class _Market(NamedTuple):
         if self.calendar or self.hours or self.book.periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
             return True
         days = (self.at - 1) // NS_PER_DAY
-        missing = set((np.arange(days[0], min(days[-1], days[0] + 7)) + 3) % 7) - set(np.unique((days + 3) % 7))
+        missing = set((np.arange(days[0], min(days[-1], days[0] + 7)) + 3) % 7) - set(((days + 3) % 7).tolist())
         return self.step_ns <= NS_PER_DAY and not missing.isdisjoint((SATURDAY, SUNDAY))
 
     @property
@@ -364,6 +364,8 @@ def _of_splits(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
         is_odd = is_large & np.isclose(ratios, nearest, rtol=SPLIT_TOLERANCE) & np.isfinite(ratios)
     jumps = market.at[1:][is_odd].tolist()
     gaps = [each for each in market.noted.get("jumps" if are_known else "splits", ()) if market.at[0] < each]
+    if not (jumps or gaps):
+        return
     for action in market.actions:  # it explains the gap before the next price, and a delisting all later ones
         following = market.at[market.at > action.observed_at][: None if action.action == "delisting" else 1]
         explained = range(action.observed_at, int(following.max(initial=0)) + NS_PER_DAY)

@@ -183,8 +183,10 @@ def _rule_named(name: object, path: Path, read: ReadCode) -> Code:
     """Return a rule of the library, or a file beside the book at `path`. Source in the book itself is refused."""
     if isinstance(name, Code):  # a caller has read it; no YAML or JSON gives this type
         return name
-    if isinstance(name, str) and (name in library() or name.endswith(".py")):
-        return library().get(name) or _code_of(name, path, "strategy.rule", read)
+    if isinstance(name, str) and name.endswith(".py"):
+        return _code_of(name, path, "strategy.rule", read)
+    if isinstance(name, str) and name in library():
+        return library()[name]
     names = ", ".join(dict.fromkeys([*BUILT_IN, *library()]))
     raise BookError(f"{path}: strategy.rule must name a .py file, or one of {names}")
 

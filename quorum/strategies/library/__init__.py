@@ -3,11 +3,11 @@
 from functools import cache
 from pathlib import Path
 
-from quorum.connectors.files.code import read_code
+from quorum.connectors.files.code import read_source
 from quorum.schemas.book.code import Code
 
 
 @cache
 def library() -> dict[str, Code]:
     """Return the rules that come with Quorum, by name."""
-    return {path.stem: read_code(path) for path in sorted(Path(__file__).parent.glob("[a-z]*.py"))}
+    return {path.stem: read_source(path) for path in sorted(Path(__file__).parent.glob("[a-z]*.py"))}

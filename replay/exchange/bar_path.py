@@ -32,8 +32,8 @@ class Leg(msgspec.Struct, frozen=True, gc=False):
     end: float
 
 
-def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
-    """Read a row of the `index`-th instrument; `seen` is what the rows before it have shown.
+def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
+    """Read a row; `seen` is what the rows before it have shown of its instrument.
 
     A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
     such as February or the day on which clocks go forward, starts when the one before it closed. With a
@@ -44,7 +44,7 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
     kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
     starts_at = last_at = occurred_at
-    if kind == BAR and is_covered(seen, index, frame.number.item(row), int(values[5])):
+    if kind == BAR and is_covered(seen, frame.number.item(row), int(values[5])):
         return None
     if calendar and kind != BAR and calendar.opens_at(occurred_at) > occurred_at:
         return None
@@ -53,27 +53,27 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         occurred_at = min(closes_at, occurred_at)
         if starts_at > (last_at := occurred_at - 1):
             return None
-        previous_at = seen.last_at.item(index)
+        previous_at = seen.last_at
         if values[5] < NS_PER_DAY and previous_at == frame.number.item(row) and not calendar.closes_at(previous_at - 1):
             starts_at = previous_at  # the data includes the time before the session, and so may this bar's open
     elif kind == BAR:
-        starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at.item(index)
+        starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
             starts_at = previous_at
     if kind == BAR:
-        may_gap = not calendar or seen.last_at.item(index) != starts_at or not calendar.closes_at(starts_at - 1)
+        may_gap = not calendar or seen.last_at != starts_at or not calendar.closes_at(starts_at - 1)
     else:
-        may_gap = calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at
-    is_coarse, before = kind == TRADE and is_quoted(seen, index, occurred_at), seen.last_price.item(index)
+        may_gap = calendar is not None and calendar.closes_at(seen.last_at) <= occurred_at
+    is_coarse, before = kind == TRADE and is_quoted(seen, occurred_at), seen.last_price
     sides: tuple[dict[float, float], ...] = ()
-    if (kind == QUOTE or is_coarse) and (seen.has_depth[index] or (frame.depth is not None and frame.depth[row])):
+    if (kind == QUOTE or is_coarse) and (seen.has_depth or (frame.depth is not None and frame.depth[row])):
         sides = sides_of((*values[:4], *frame.depth_of(row)) if kind == QUOTE else ())
     return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, is_coarse, may_gap, sides, before)
 
 
-def next_bar(seen: Seen, index: int, calendar: Calendar | None) -> tuple[int, int]:
-    """Return when the `index`-th instrument's next bar starts and ends, unless one is missing."""
-    starts_at, ends_at = seen.last_at.item(index), seen.next_at.item(index)
+def next_bar(seen: Seen, calendar: Calendar | None) -> tuple[int, int]:
+    """Return when an instrument's next bar starts and ends, unless one is missing."""
+    starts_at, ends_at = seen.last_at, seen.next_at
     if calendar is None:
         return starts_at, ends_at
     opens_at, length = calendar.opens_at(starts_at), ends_at - starts_at

@@ -32,7 +32,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.replay.exchange.bar_path import Leg, next_bar
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.market_rules import day_offset_ns
-from quorum.replay.exchange.state import ExchangeState, Funding, Moment
+from quorum.replay.exchange.state import ExchangeState, Funding, Moment, seen_in
 from quorum.replay.exchange.tape import Tape
 from quorum.replay.exchange.watch import UNBOUNDED, Bounds
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
@@ -57,7 +57,7 @@ class Clearing:
         self.rates, self.calendars = Rates(book), calendars(book)
         markets = zip(book.instruments, self.calendars, strict=True)
         offsets = [day_offset_ns(calendar) if each.price_limits_pct else NEVER for each, calendar in markets]
-        self.tape = Tape(state.seen, offsets)
+        self.tape = Tape(seen_in(state.seen), offsets)
         self.contracts = [k for k, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
         self.watched: dict[int, tuple[int, Bounds]] = {}
@@ -96,7 +96,10 @@ class Clearing:
         return self._rate_of(self.rates.foreign[k]) if k in self.rates.foreign else ONE
 
     def _rate_of(self, currency: str) -> Decimal:
-        return self.rates.of(currency, self.tape.read().last_price)
+        return self.rates.of(currency, self._pair_prices())
+
+    def _pair_prices(self) -> dict[int, float]:
+        return {pair: self.tape.read_one(pair).last_price for legs in self.rates.legs.values() for pair, _ in legs}
 
     def rate_of_fill(self, k: int, price: Decimal, at: int | None = None) -> Decimal | None:
         """Return the rate for a fill at a time, or else now; None in the book's currency. A pair converts itself.
@@ -106,9 +109,9 @@ class Clearing:
         if not (currency := self.rates.foreign.get(k)):
             return None
         seen = self.tape.read()
-        until = NEVER if at is None else min(at, seen.last_at.item(k) - 1)
+        until = NEVER if at is None else min(at, seen[k].last_at - 1)
         prices = {
-            pair: (seen.earlier_price if seen.last_at[pair] > until else seen.last_price)[pair] or seen.last_price[pair]
+            pair: (seen[pair].last_at > until and seen[pair].earlier_price) or seen[pair].last_price
             for pair, _ in self.rates.legs[currency]
         }
         return plain(self.rates.of(currency, prices | {k: float(price)})) or None
@@ -116,7 +119,7 @@ class Clearing:
     def cash(self) -> Decimal:
         """Return the cash in all currencies, at the last rates."""
         cash, foreign = self.balance(self.rates.home), self.state.foreign_cash
-        return add(cash, self.rates.worth(foreign, self.tape.read().last_price)) if foreign else cash
+        return add(cash, self.rates.worth(foreign, self._pair_prices())) if foreign else cash
 
     def _margined(self, k: int) -> Holding:
         """Return a position in the book's currency, in which margin is reckoned."""
@@ -128,7 +131,7 @@ class Clearing:
 
     def holding(self, k: int) -> Holding:
         """Return a position at its last price, in its quote currency."""
-        own, price = self.state.held[k], exact(self.tape.read_one(k).last_price.item(k))
+        own, price = self.state.held[k], exact(self.tape.read_one(k).last_price)
         return Holding(self.book.instruments[k], own.quantity, own.cost, price)
 
     def holdings(self) -> dict[int, Holding]:
@@ -172,7 +175,7 @@ class Clearing:
         """Return when a contract is settled, or NEVER. A bar that ends with it may come late, and is waited for."""
         if not (expires_at := self.costs[k].expires_at):
             return NEVER
-        starts_at, ends_at = next_bar(self.tape.read_one(k), k, self.calendars[k])
+        starts_at, ends_at = next_bar(self.tape.read_one(k), self.calendars[k])
         wait_ns = LATE_BAR_S * NS_PER_S if starts_at < expires_at == ends_at else 0
         return max(expires_at + wait_ns, self.state.held[k].known_at) + 1
 
@@ -214,7 +217,7 @@ class Clearing:
         per_unit = multiply(multiply(held.price, held.instrument.multiplier), exact(rate.rate))
         funding, quantity = Funding(rate.id, rate.occurred_at, per_unit), own.quantity
         if own.orders or quantity:
-            priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read_one(k).last_at.item(k)
+            priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read_one(k).last_at
             own.fundings = tuple(each for each in (*own.fundings, funding) if each.at > priced_at)
         for at, change in own.fills:
             if at > rate.occurred_at:

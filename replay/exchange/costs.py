@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from decimal import Decimal
 from functools import lru_cache
+from itertools import repeat
 from math import sqrt
 
 import msgspec
@@ -90,6 +91,8 @@ class Costs:
     def __init__(self, venue: VenueSettings, instrument: Instrument) -> None:
         """Convert basis points into exact factors."""
         self.instrument, self.expires_at = instrument, instrument.expires_at
+        self._ticks = (instrument.tick_size, *instrument.tick_size_before.values()) if instrument.tick_size else ()
+        """Earlier tick sizes stay valid, since a stop is sent again with the level that it first had."""
         self.fees = fees = venue.at(instrument.id)
         slip, maker, taker = map(_share, (venue.slippage_bps, fees.maker_bps, fees.taker_bps))
         self._tax: dict[Side, Decimal] = {"buy": _share(fees.buy_tax_bps), "sell": _share(fees.sell_tax_bps)}
@@ -209,11 +212,10 @@ class Costs:
         for name in ("limit_price", "trigger_price", "trigger_distance"):
             if (level := getattr(order, name)) is None:
                 continue
-            earlier = instrument.tick_size_before.values()  # a stop is sent again with the level that it first had
-            if level <= ZERO or all(tick and remainder(level, tick) for tick in (instrument.tick_size, *earlier)):
+            if level <= ZERO or (self._ticks and all(map(remainder, repeat(level), self._ticks))):
                 return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"
         if instrument.min_notional and not order.reduce_only:
-            price = price or exact(tape.read_one(index).last_price.item(index))
+            price = price or exact(tape.read_one(index).last_price)
             notional = multiply(multiply(price, quantity), instrument.multiplier)
             if price and notional < instrument.min_notional:
                 return f"notional {plain(notional)} is below the minimum of {instrument.min_notional}"

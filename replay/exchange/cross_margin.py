@@ -43,14 +43,14 @@ class CrossMargin:
 
     def await_bars(self, k: int, bar: Moment) -> None:
         """Put off the judgment of a bar until the other positions have theirs. Live, each has its own delay."""
-        if (ends_at := self._clearing.tape.read().last_at.item(k)) > self._state.unjudged_at:
+        if (ends_at := self._clearing.tape.read_one(k).last_at) > self._state.unjudged_at:
             patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
             self._state.unjudged_at, self._state.judge_by = ends_at, bar.observed_at + patience
 
     def missing(self) -> list[int]:
         """Return the positions whose bars are still awaited."""
         seen, ends_at = self._clearing.tape.read(), self._state.unjudged_at
-        return [k for k in self._clearing.cross() if seen.source[k] == BAR and seen.last_at[k] < ends_at]
+        return [k for k in self._clearing.cross() if seen[k].source == BAR and seen[k].last_at < ends_at]
 
     def judge(self, now: int, trade: Callable[[Listing, Moment], list[Event]]) -> list[Event]:
         """Let the orders `trade` on the pending bars, and liquidate the positions before or after that."""
@@ -70,8 +70,8 @@ class CrossMargin:
         """Return open, high, low and close of the bars. A position entered inside its bar meets only the close."""
         seen, ends_at, paths = self._clearing.tape.read(), self._state.unjudged_at, {}
         for k in self._clearing.cross():
-            if seen.source[k] == BAR and seen.last_at[k] == ends_at:
-                prices = [*map(exact, (*seen.last_bar[k].tolist(), seen.last_price.item(k)))]
+            if seen[k].source == BAR and seen[k].last_at == ends_at:
+                prices = [*map(exact, (*seen[k].last_bar, seen[k].last_price))]
                 paths[k] = prices if self._state.held[k].entered_at < ends_at else prices[-1:] * len(prices)
         return paths
 

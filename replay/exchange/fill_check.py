@@ -20,9 +20,8 @@ def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, t
         shown = [*row.values[:2], *(row.offers(request.side) if row.sides else ())]
     else:
         shown = row.values[: 4 if row.kind == BAR else 1]
-    sign = 1.0 if request.side == "buy" else -1.0
-    costs = [sign * each for each in shown]  # higher is worse on either side
-    best, worst = min(costs), max(costs)
+    low, high = min(shown), max(shown)
+    sign, best, worst = (1.0, low, high) if request.side == "buy" else (-1.0, -high, -low)  # higher is worse for both
     if request.order_type in ("limit", "take_profit"):  # it may get only its own price when the market jumps past that
         worst = max(worst, sign * order.level)
     if order.walked_to is not None:  # it has used up the better levels of an earlier quote
@@ -30,7 +29,7 @@ def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, t
     rounding = tick + abs(price) * FLOAT_ERROR
     if not best - rounding <= sign * price <= worst + abs(worst) * slippage_bps / 10_000 + rounding:
         reason = (
-            f"{request.instrument} would fill at {price:g} while it traded from {min(shown):g} to {max(shown):g}, which"
+            f"{request.instrument} would fill at {price:g} while it traded from {low:g} to {high:g}, which"
             " the book's costs do not explain; please report this as a bug"
         )
         raise StoppedError("exchange", request.id, request.seq, reason)

@@ -143,8 +143,8 @@ class Listing:
         if action.action == "delisting":
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
         seen = self._clearing.tape.read_one(self.index)
-        seen.last_price[self.index] *= action.factor
-        seen.previous_close[self.index] *= action.factor
+        seen.last_price *= action.factor
+        seen.previous_close *= action.factor
         if action.action == "split":
             held.taken, held.bought = {}, new_lots(held.bought, action)
             held.lots = {
@@ -194,12 +194,12 @@ class Listing:
 
     def end_on_time(self, order: Working) -> list[Event]:
         """End an order whose time is up, unless the open of the coming bar may have filled it."""
-        if is_offer(order) and (seen := self._clearing.tape.read_one(self.index)).source[self.index] == BAR:
+        if is_offer(order) and (seen := self._clearing.tape.read_one(self.index)).source == BAR:
             if order.cancel_reason is None:
                 self.await_row(order)  # when it arrived, the bar of its expiry was not known
             if order.awaits_row:
                 return []
-            self._note_withdrawn(order, *next_bar(seen, self.index, self.calendar))
+            self._note_withdrawn(order, *next_bar(seen, self.calendar))
         return [self.expire(order)]
 
     def _note_withdrawn(self, order: Working, starts_at: int, ends_at: int) -> None:
@@ -472,8 +472,8 @@ class Listing:
     def _permitted(self, order: Working, hit: Hit, moment: Moment, wanted: Decimal) -> Decimal:
         """Return the part of a quantity that the market's rules let an order trade now. The rest waits."""
         held, side, seen = self.held, order.request.side, self._clearing.tape.read_one(self.index)
-        bits = seen.bars_have.item(self.index)
-        history = History(seen.previous_close.item(self.index), bool(bits & VOLUME), bool(bits & RANGE))
+        bits = seen.bars_have
+        history = History(seen.previous_close, bool(bits & VOLUME), bool(bits & RANGE))
         obstacle: Obstacle
         if is_suspended(self._instrument, moment, history):
             most, obstacle = ZERO, "suspension"

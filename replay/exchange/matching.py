@@ -86,12 +86,12 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
     if is_guard and (order.is_dormant or not successors):
         return False
     seen = tape.read_one(index)
-    last_at, next_at = next_bar(seen, index, calendar)
-    if seen.source.item(index) != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
+    last_at, next_at = next_bar(seen, calendar)
+    if seen.source != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
         return False
-    outlasts_bar: bool = order.ends_at >= next_at
+    outlasts_bar = order.ends_at >= next_at
     if is_offer(order):
-        is_canceled, has_break = order.cancel_reason is not None, last_at > seen.last_at.item(index)
+        is_canceled, has_break = order.cancel_reason is not None, last_at > seen.last_at
         may_fill = has_break or (is_canceled and order.may_take and not order.request.post_only)
         ends_with_bar = outlasts_bar and (is_canceled or not order.ends_at % NS_PER_S)
         return ends_with_bar or (may_fill and meets_open(order, last_at, next_at))

@@ -26,7 +26,7 @@ from quorum.replay.exchange.instrument_orders import Listing, ending
 from quorum.replay.exchange.market_rules import in_units
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.overnight_costs import Carry
-from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
+from quorum.replay.exchange.state import ExchangeState, Moment, Working, columns_of, empty_state
 from quorum.replay.exchange.watch import UNBOUNDED, Watch, first_touch
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
@@ -117,7 +117,7 @@ class SimulatedExchange:
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""
-        self._tape.read()
+        self._state.seen = columns_of(self._tape.read())
         return pack(self._state)
 
     def restore(self, data: bytes) -> None:
@@ -256,7 +256,7 @@ class SimulatedExchange:
             return []
         listing, clearing = self._listings[index], self._clearing
         events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
-        moment = moment_of(frame, row, index, self._tape.read_one(index), listing.calendar)
+        moment = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
         expires_at = clearing.costs[index].expires_at
         if moment and expires_at and _is_too_late(moment, expires_at):
             events, moment = events + self._settle(listing, moment.observed_at), None

@@ -12,6 +12,7 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.money import ZERO, add, subtract
 from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
@@ -175,31 +176,41 @@ class Held(Position, kw_only=True):
             lots[entry] = Lot(first_price, add(quantity, opened))
 
 
-class Seen(NamedTuple):
-    """What the rows so far have shown of each instrument. Bars that finer rows cover do not count."""
+class Seen(msgspec.Struct, gc=False):
+    """What the rows so far have shown of an instrument. Bars that finer rows cover do not count."""
 
-    source: np.ndarray
-    """int64: the kind of row at which market orders fill now."""
-    last_price: np.ndarray
-    """float64: 0 if there is none yet."""
-    last_at: np.ndarray
-    """int64: `occurred_at` of the last row."""
-    next_at: np.ndarray
-    """int64: end of the next bar, if it follows the last one without a gap."""
-    last_bar: np.ndarray = np.empty((0, 3))
-    """float64[instruments, 3]: open, high and low of the last row, if that is a bar."""
-    unquoted_since: np.ndarray = np.empty(0, np.int64)
-    """int64: time of the first trade after the last quote; 0 if there is none."""
-    has_depth: np.ndarray = np.empty(0, np.int64)
-    """int64: 1 once a quote has had depth."""
-    earlier_price: np.ndarray = np.empty(0)
-    """float64: the last price from before `last_at`; 0 if there is none."""
-    bars_have: np.ndarray = np.empty(0, np.int64)
-    """int64: the bits VOLUME and RANGE, if a bar since the last tick has had these."""
-    previous_close: np.ndarray = np.empty(0)
-    """float64: last price of the trading day before that of the last row; 0 if unknown. Kept for price limits only."""
-    next_day_at: np.ndarray = np.empty(0, np.int64)
-    """int64: when the next trading day begins, at which `previous_close` changes."""
+    source: int = BAR
+    """The kind of row at which market orders fill now."""
+    last_price: float = 0.0
+    """0 if there is none yet."""
+    last_at: int = 0
+    """`occurred_at` of the last row."""
+    next_at: int = 0
+    """End of the next bar, if it follows the last one without a gap."""
+    last_bar: Sequence[float] = (0.0, 0.0, 0.0)
+    """Open, high and low of the last row, if that is a bar."""
+    unquoted_since: int = 0
+    """Time of the first trade after the last quote; 0 if there is none."""
+    has_depth: int = 0
+    """1 once a quote has had depth."""
+    earlier_price: float = 0.0
+    """The last price from before `last_at`; 0 if there is none."""
+    bars_have: int = 0
+    """The bits VOLUME and RANGE, if a bar since the last tick has had these."""
+    previous_close: float = 0.0
+    """Last price of the trading day before that of the last row; 0 if unknown. Kept for price limits only."""
+    next_day_at: int = 0
+    """When the next trading day begins, at which `previous_close` changes."""
+
+
+def columns_of(seen: Sequence[Seen]) -> list[np.ndarray]:
+    """Return an array by instrument for each field of `Seen`."""
+    return [np.array(column) for column in zip(*map(msgspec.structs.astuple, seen), strict=True)]
+
+
+def seen_in(columns: Sequence[np.ndarray]) -> list[Seen]:
+    """Undo `columns_of`. The fields that an earlier release did not save get their defaults."""
+    return [Seen(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
 
 
 class ExchangeState(msgspec.Struct):
@@ -207,7 +218,8 @@ class ExchangeState(msgspec.Struct):
 
     instruments: tuple[str, ...]
     held: list[Held]
-    seen: Seen
+    seen: list[np.ndarray]
+    """The `columns_of` what the tape had seen at the last snapshot."""
     known: dict[str, None] = {}
     """Ids of the orders that were accepted or refused, oldest first."""
     accepted: int = 0
@@ -235,16 +247,10 @@ class ExchangeState(msgspec.Struct):
             )
         fresh, reindex = empty_state(instruments), Reindex(self.instruments, instruments)
         held = reindex.items(self.held, fresh.held)
-        seen = Seen(
-            *(reindex.rows(old, new) if len(old) else new for old, new in zip(self.seen, fresh.seen, strict=True))
-        )
+        seen = columns_of(reindex.items(seen_in(self.seen), seen_in(fresh.seen)))
         return msgspec.structs.replace(self, instruments=fresh.instruments, held=held, seen=seen)
 
 
 def empty_state(instruments: Sequence[str]) -> ExchangeState:
     """Return the state of a venue without positions and orders."""
-    count = len(instruments)
-    source, last_at, next_at, unquoted_since, has_depth, bars_have, next_day_at = np.zeros((7, count), np.int64)
-    (price, earlier, close), bar = np.zeros((3, count)), np.zeros((count, 3))
-    seen = Seen(source, price, last_at, next_at, bar, unquoted_since, has_depth, earlier, bars_have, close, next_day_at)
-    return ExchangeState(tuple(instruments), [Held() for _ in instruments], seen)
+    return ExchangeState(tuple(instruments), [Held() for _ in instruments], columns_of([Seen()] * len(instruments)))

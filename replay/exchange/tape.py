@@ -7,6 +7,7 @@ asks about it, and by then later rows have overwritten what nearly all of them w
 from __future__ import annotations
 
 from collections.abc import Sequence
+from operator import attrgetter
 
 import numpy as np
 
@@ -26,7 +27,7 @@ MAX_LOOPED_ROWS = 64
 class Tape:
     """The market rows that have passed. They are read only when something asks what they have shown."""
 
-    def __init__(self, seen: Seen, day_offsets: Sequence[int]) -> None:
+    def __init__(self, seen: list[Seen], day_offsets: Sequence[int]) -> None:
         """Continue from `seen`, which is updated in place.
 
         `day_offsets` has each instrument's `market_rules.day_offset_ns`, or NEVER if its previous close is not needed.
@@ -48,8 +49,8 @@ class Tape:
             self._index = _Index(frame, lo, seen, self._day_offsets) if len(frame) - lo >= MIN_INDEXED_ROWS else None
         self._hi = hi
 
-    def read(self) -> Seen:
-        """Return what all rows so far have shown."""
+    def read(self) -> list[Seen]:
+        """Return what all rows so far have shown, by instrument."""
         lo, hi = self._lo, self._hi
         if lo < hi:
             for row in self._index.needed(lo, hi) if self._index else range(lo, hi):
@@ -60,69 +61,74 @@ class Tape:
         return self._seen
 
     def read_one(self, i: int) -> Seen:
-        """Return what the rows so far have shown of instrument `i`. The values of other instruments may be outdated."""
+        """Return what the rows so far have shown of instrument `i`."""
         if self._index is None:
-            return self.read()
+            return self.read()[i]
         if (lo := self._read_to.get(i, self._lo)) < self._hi:
             for row in self._index.needed_of(i, lo, self._hi):
                 self._see(i, row)
             self._read_to[i] = self._hi
-        return self._seen
+        return self._seen[i]
 
     def priced_at(self) -> int:
         """Return the time of the newest last price of any instrument."""
         if self._index and self._index.is_newest[self._hi - 1]:
             return self._frame.occurred_at.item(self._hi - 1)
-        return int(self.read().last_at.max())
+        return _newest_at(self.read())
 
     def _see(self, i: int, row: int) -> None:
         """Apply a row of instrument `i`. `_Index` must know of every field that is set here."""
-        frame, seen = self._frame, self._seen
+        frame, seen = self._frame, self._seen[i]
         kind, at, values = frame.kind.item(row), frame.occurred_at.item(row), frame.values[row].tolist()
         if kind == BAR:
             _, high, low, price, volume, interval_ns = values
             starts_at, length_ns = frame.number.item(row), int(interval_ns)
-            if is_covered(seen, i, starts_at, length_ns):
+            if is_covered(seen, starts_at, length_ns):
                 return
-            seen.bars_have[i] = seen.bars_have.item(i) | (VOLUME if volume > 0.0 else 0) | (RANGE if high > low else 0)
+            seen.bars_have |= (VOLUME if volume > 0.0 else 0) | (RANGE if high > low else 0)
         else:
             starts_at, length_ns, price = at, 0, values[0] if kind == TRADE else 0.5 * (values[0] + values[1])
-            seen.bars_have[i] = 0
+            seen.bars_have = 0
             if frame.depth is not None and frame.depth[row]:
-                seen.has_depth[i] = 1
-        if kind != TRADE or not is_quoted(seen, i, at):
-            seen.source[i], seen.unquoted_since[i] = kind, 0
-        elif not seen.unquoted_since[i]:
-            seen.unquoted_since[i] = at
-        if (offset := self._day_offsets[i]) != NEVER and (starts_at >= seen.next_day_at[i] or length_ns >= NS_PER_DAY):
-            seen.previous_close[i] = seen.last_price[i]
-            seen.next_day_at[i] = starts_at - (starts_at - offset) % NS_PER_DAY + NS_PER_DAY
-        if at > seen.last_at.item(i):
-            seen.earlier_price[i] = seen.last_price[i]
-        seen.last_price[i], seen.last_at[i], seen.next_at[i], seen.last_bar[i] = price, at, at + length_ns, values[:3]
+                seen.has_depth = 1
+        if kind != TRADE or not is_quoted(seen, at):
+            seen.source, seen.unquoted_since = kind, 0
+        elif not seen.unquoted_since:
+            seen.unquoted_since = at
+        if (offset := self._day_offsets[i]) != NEVER and (starts_at >= seen.next_day_at or length_ns >= NS_PER_DAY):
+            seen.previous_close = seen.last_price
+            seen.next_day_at = starts_at - (starts_at - offset) % NS_PER_DAY + NS_PER_DAY
+        if at > seen.last_at:
+            seen.earlier_price = seen.last_price
+        seen.last_price, seen.last_at, seen.next_at, seen.last_bar = price, at, at + length_ns, values[:3]
 
 
-def is_covered(seen: Seen, i: int, opened_at: int, length_ns: int) -> bool:
-    """Return whether ticks or shorter bars have shown prices of instrument `i` since a bar opened.
+def _newest_at(seen: list[Seen]) -> int:
+    newest: int = max(map(attrgetter("last_at"), seen))
+    return newest
+
+
+def is_covered(seen: Seen, opened_at: int, length_ns: int) -> bool:
+    """Return whether ticks or shorter bars have shown prices of an instrument since a bar opened.
 
     Orders have met those prices, so they must not meet the bar as well.
     """
-    last_at: int = seen.last_at.item(i)
-    if seen.source.item(i) != BAR:
+    last_at = seen.last_at
+    if seen.source != BAR:
         return last_at >= opened_at
-    return last_at > opened_at and seen.next_at.item(i) - last_at < length_ns
+    return last_at > opened_at and seen.next_at - last_at < length_ns
 
 
-def is_quoted(seen: Seen, i: int, traded_at: int) -> bool:
-    """Return whether instrument `i` still has quotes at the time of a trade."""
-    since: int = seen.unquoted_since.item(i)
-    return seen.source.item(i) == QUOTE and (since == 0 or traded_at - since <= QUOTE_TIMEOUT_NS)
+def is_quoted(seen: Seen, traded_at: int) -> bool:
+    """Return whether an instrument still has quotes at the time of a trade."""
+    since = seen.unquoted_since
+    return seen.source == QUOTE and (since == 0 or traded_at - since <= QUOTE_TIMEOUT_NS)
 
 
 class _Index:
     """Which rows of a frame a read can skip. Of a series of bars, it usually needs only the last two."""
 
-    def __init__(self, frame: Frame, lo: int, seen: Seen, day_offsets: Sequence[int]) -> None:
+    def __init__(self, frame: Frame, lo: int, seen: list[Seen], day_offsets: Sequence[int]) -> None:
         """Index the rows from `lo` on. `seen` is what the rows before them have shown."""
         series, at = _Series(frame, lo), frame.occurred_at[lo:]
         may_be_covered = series.may_be_covered(seen)
@@ -131,7 +137,7 @@ class _Index:
         self._overwritten_by[series.rows] = np.where(is_essential, NEVER, series.overwritten_by())
         self.is_newest = np.zeros(len(frame), np.bool_)
         """Whether a row is sure to have the newest price of all instruments so far."""
-        self.is_newest[lo:] = (at == np.maximum.accumulate(at)) & (at >= seen.last_at.max())
+        self.is_newest[lo:] = (at == np.maximum.accumulate(at)) & (at >= _newest_at(seen))
         self.is_newest[series.rows[may_be_covered]] = False
 
     def needed(self, lo: int, hi: int) -> list[int]:
@@ -159,23 +165,24 @@ class _Series:
         self._base = self._instrument * len(frame)
         """Added to `rows`, it makes them ascend across instruments."""
 
-    def may_be_covered(self, seen: Seen) -> np.ndarray:
+    def may_be_covered(self, seen: list[Seen]) -> np.ndarray:
         """Mark all rows of the instruments that mix bars with ticks or with other bars, or begin with a covered bar."""
-        is_bar, is_mixed = self._kind == BAR, np.zeros(len(seen.source), np.bool_)
+        is_bar, is_mixed = self._kind == BAR, np.zeros(len(seen), np.bool_)
         for first in np.flatnonzero(self.is_first & is_bar).tolist():
             i, opened_at = self._instrument.item(first), self._frame.number.item(self.rows[first])
-            is_mixed[i] = is_covered(seen, i, opened_at, int(self._length_ns[first]))
+            is_mixed[i] = is_covered(seen[i], opened_at, int(self._length_ns[first]))
         is_mixed[self._instrument[self._changes(is_bar) | self._changes(self._length_ns)]] = True
         return is_mixed[self._instrument]
 
-    def borders_day(self, seen: Seen, day_offsets: Sequence[int]) -> np.ndarray:
+    def borders_day(self, seen: list[Seen], day_offsets: Sequence[int]) -> np.ndarray:
         """Mark the rows that may be the first or the last of a trading day, where the previous close is needed."""
         if min(day_offsets) == NEVER:
             return np.zeros_like(self.is_first)
         offset = np.array(day_offsets)[self._instrument]
         starts_at = np.where(self._kind == BAR, self._frame.number[self.rows], self._at)
         begins = self._changes((starts_at - offset) // NS_PER_DAY) | (self._length_ns >= NS_PER_DAY)
-        begins |= self._changes(starts_at >= seen.next_day_at[self._instrument])  # it may stem from another calendar
+        next_day_at = np.array([each.next_day_at for each in seen])
+        begins |= self._changes(starts_at >= next_day_at[self._instrument])  # it may stem from another calendar
         begins &= offset != NEVER
         borders: np.ndarray = begins | _following(begins)
         return borders

@@ -18,7 +18,7 @@ from quorum.agents.state.trading import Order
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.instrument_orders import Listing
-from quorum.replay.exchange.state import Lot, empty_state
+from quorum.replay.exchange.state import Lot, Seen, columns_of, empty_state
 from quorum.schemas.base import derived_event
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested
 
@@ -41,7 +41,7 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     ended = [id for each in desk.listed for id in (*each.orders.ended, *each.orders.lots)]
     state.net_outflow, state.known = subtract(book.cash, accounts.cash), dict.fromkeys([*ended, *orders_in(desk)])
     state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
-    state.seen.last_price[:] = [each.market.price for each in desk.listed]
+    state.seen = columns_of([Seen(last_price=each.market.price) for each in desk.listed])
     for holding, held in zip(desk.listed, state.held, strict=True):
         position, lots = holding.position, holding.orders.lots
         held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{holding.name}/{now}"

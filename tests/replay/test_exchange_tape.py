@@ -10,7 +10,7 @@ import pytest
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
 from quorum.agents.common.snapshot import NEVER
-from quorum.replay.exchange.state import RANGE, VOLUME, Seen, empty_state
+from quorum.replay.exchange.state import RANGE, VOLUME, Seen
 from quorum.replay.exchange.tape import Tape, is_covered, is_quoted
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 
@@ -19,25 +19,26 @@ MINUTES, DAYS, TRADES, QUOTES = [(BAR, NS_PER_MIN)], [(BAR, NS_PER_DAY)], [(TRAD
 FEEDS = MINUTES, DAYS, TRADES, QUOTES, TRADES + QUOTES, 9 * TRADES + QUOTES, MINUTES + DAYS, MINUTES + TRADES + QUOTES
 
 
-def see(seen: Seen, frame: Frame, row: int, day_offsets: list[int]) -> None:
+def see(all_seen: list[Seen], frame: Frame, row: int, day_offsets: list[int]) -> None:
     kind, i, number, at, _, values = (column[row].tolist() for column in frame.columns)
+    seen = all_seen[i]
     starts_at, length_ns = (number, int(values[5])) if kind == BAR else (at, 0)
-    if kind == BAR and is_covered(seen, i, starts_at, length_ns):
+    if kind == BAR and is_covered(seen, starts_at, length_ns):
         return
-    if kind != TRADE or not is_quoted(seen, i, at):
-        seen.source[i], seen.unquoted_since[i] = kind, 0
-    elif seen.unquoted_since[i] == 0:
-        seen.unquoted_since[i] = at
+    if kind != TRADE or not is_quoted(seen, at):
+        seen.source, seen.unquoted_since = kind, 0
+    elif seen.unquoted_since == 0:
+        seen.unquoted_since = at
     bits = VOLUME * (values[4] > 0) | RANGE * (values[1] > values[2])
-    seen.bars_have[i] = seen.bars_have[i] | bits if kind == BAR else 0
-    seen.has_depth[i] |= bool(frame.depth_of(row))
-    if day_offsets[i] != NEVER and (starts_at >= seen.next_day_at[i] or length_ns >= NS_PER_DAY):
-        seen.previous_close[i] = seen.last_price[i]
-        seen.next_day_at[i] = starts_at - (starts_at - day_offsets[i]) % NS_PER_DAY + NS_PER_DAY
-    if at > seen.last_at[i]:
-        seen.earlier_price[i] = seen.last_price[i]
-    seen.last_price[i] = {BAR: values[3], TRADE: values[0], QUOTE: (values[0] + values[1]) / 2}[kind]
-    seen.last_at[i], seen.next_at[i], seen.last_bar[i] = at, at + length_ns, values[:3]
+    seen.bars_have = seen.bars_have | bits if kind == BAR else 0
+    seen.has_depth |= bool(frame.depth_of(row))
+    if day_offsets[i] != NEVER and (starts_at >= seen.next_day_at or length_ns >= NS_PER_DAY):
+        seen.previous_close = seen.last_price
+        seen.next_day_at = starts_at - (starts_at - day_offsets[i]) % NS_PER_DAY + NS_PER_DAY
+    if at > seen.last_at:
+        seen.earlier_price = seen.last_price
+    seen.last_price = {BAR: values[3], TRADE: values[0], QUOTE: (values[0] + values[1]) / 2}[kind]
+    seen.last_at, seen.next_at, seen.last_bar = at, at + length_ns, values[:3]
 
 
 def random_frame(random: Random, names: tuple[str, ...], now: int) -> Frame:
@@ -62,8 +63,7 @@ def test_a_read_shows_the_same_as_a_loop_over_every_row(seed: int) -> None:
     random = Random(seed)
     names, now = tuple("abcd"[: random.randint(1, 4)]), START
     offsets = random.choices((NEVER, -300 * NS_PER_MIN), k=len(names))
-    seen, expected = empty_state(names).seen, empty_state(names).seen
-    seen.next_day_at[:] = expected.next_day_at[:] = START + 5 * NS_PER_MIN
+    seen, expected = ([Seen(next_day_at=START + 5 * NS_PER_MIN) for _ in names] for _ in range(2))
     tape = Tape(seen, offsets)
     for _ in range(5):
         frame = random_frame(random, names, now)
@@ -75,12 +75,12 @@ def test_a_read_shows_the_same_as_a_loop_over_every_row(seed: int) -> None:
                 see(expected, frame, row, offsets)
             if random.random() < 0.5:
                 i = random.randrange(len(names))
-                assert [each[i].tolist() for each in tape.read_one(i)] == [each[i].tolist() for each in expected]
-                seen.last_price[i] = expected.last_price[i] = expected.last_price[i] / 2  # as a split does
+                assert tape.read_one(i) == expected[i]
+                seen[i].last_price = expected[i].last_price = expected[i].last_price / 2  # as a split does
             if random.random() < 0.5:
-                assert tape.priced_at() == expected.last_at.max()
+                assert tape.priced_at() == max(each.last_at for each in expected)
             if random.random() < 0.3:
-                assert [each.tolist() for each in tape.read()] == [each.tolist() for each in expected]
+                assert tape.read() == expected
 
 
 @pytest.mark.parametrize("count", [1, 10, 500])
@@ -89,8 +89,8 @@ def test_an_order_reads_a_few_rows_however_many_have_passed(feed: list[tuple[int
     names, (step, instrument) = tuple(map(str, range(count))), np.divmod(np.arange(20_000), count)
     (kind, length_ns), at = np.array(feed)[step % len(feed)].T, START + step * NS_PER_MIN
     values = np.column_stack((np.ones((len(at), 5)), length_ns))
-    tape = Tape(empty_state(names).seen, [NEVER] * count)
+    tape = Tape([Seen() for _ in names], [NEVER] * count)
     tape.add(Frame(names, kind, instrument, at - length_ns, at, at, values), 0, len(at))
     with patch.object(tape, "_see", wraps=tape._see) as spy:
-        assert tape.priced_at() == tape.read_one(0).last_at[0] == at[-1]
+        assert tape.priced_at() == tape.read_one(0).last_at == at[-1]
     assert spy.call_count <= 5

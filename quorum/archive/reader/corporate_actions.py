@@ -329,7 +329,8 @@ class Actions:
 
     def _after_bars(self, events: list[ActionTaken]) -> list[ActionTaken]:
         """Delay each action from a list until the last bar before it is observed, whose fills are in the old shares."""
-        times = np.unique([e.occurred_at for e in events if e.observed_at == e.occurred_at and not self._is_beside(e)])
+        listed = {e.occurred_at for e in events if e.observed_at == e.occurred_at and not self._is_beside(e)}
+        times = np.array(sorted(listed), np.int64)
         files = {file: None for at in times.tolist() for file in self._files(at, at + NS_PER_DAY)}
         known_at: dict[tuple[str, int], int] = {}
         for rows in (each for file in files if file.kind == "bars" for each in self._rows(file, *ALWAYS)):

@@ -39,6 +39,10 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a strategy or a risk file was run again. Otherwise its answers were read from the journal."""
     ends_early: bool = False
     """Whether the archive has later data, and it is taken on trust that this was added after the run."""
+    is_unfinished: bool = False
+    """Whether the log ends before the replay does, as after an error."""
+    failure: Exception | None = None
+    """What the user's code raised where the log ends, when it was run again."""
 
 
 class Head(msgspec.Struct, frozen=True):

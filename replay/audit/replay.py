@@ -42,7 +42,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replay_inputs import Replayed, WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
-from quorum.strategies.host.errors import own_traceback
+from quorum.strategies.host.errors import AnswerError, own_traceback
 from quorum.strategies.host.host import Host
 
 ARCHIVED = frozenset(
@@ -52,10 +52,10 @@ ARCHIVED = frozenset(
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
-IF_ANY = ("refused", "has_session", "unmodeled")
+IF_ANY = ("refused", "has_session", "unmodeled", "unused")
 """Facts that a summary leaves out if they are empty, in its order."""
 OF_ARCHIVE = ("archive", "duplicates_dropped", *IF_ANY)
-"""Facts that follow from the archive and not from the log. They can be proven only while it has the same files."""
+"""Facts that follow from the archive and not from the log."""
 
 
 class RunFacts(msgspec.Struct, kw_only=True):
@@ -69,6 +69,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     warm_up: WarmUp | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
+    unused: dict[str, list[str]] = {}
 
 
 class Stated(msgspec.Struct, kw_only=True):
@@ -205,9 +206,9 @@ class Repeated:
             )
         return past
 
-    def audited(self) -> Audited:
+    def audited(self, *, archive_changed: bool) -> Audited:
         """Repeat the run and compare everything that it wrote. Raises as `audit` does."""
-        ended_early = False
+        ended_early, failure = False, None
         try:
             try:
                 self._repeat()
@@ -228,9 +229,10 @@ class Repeated:
             if not is_expected or self._stated is not None or self._log.holds_more():
                 raise
             ended_early = True  # by the same error that ended the run
-        log_sha256 = self._log.close(self._engine.seq)
-        made = () if self._stated is None else self._check_figures(self._stated, log_sha256)
-        return self._found(made, ended_early=ended_early)
+            failure = error if isinstance(error, AnswerError) or own_traceback(error) else None
+        log_sha256, stated = self._log.close(self._engine.seq), self._stated
+        made = self._check_figures(stated, log_sha256, archive_changed=archive_changed) if stated else ()
+        return self._found(made, failure, ended_early=ended_early)
 
     def journal(self, event: Event) -> None:
         """Expect an entry as the next line of the journal."""
@@ -283,23 +285,11 @@ class Repeated:
     def _count(self, *kinds: type[Event]) -> int:
         return sum(self._counts.get(kind.__name__, 0) for kind in kinds)
 
-    def _check_figures(self, stated: Stated, log_sha256: str) -> tuple[str, ...]:
+    def _check_figures(self, stated: Stated, log_sha256: str, *, archive_changed: bool) -> tuple[str, ...]:
         """Rebuild the run's figures from what is proven, and from the few facts that only its summary contains."""
         ended = {} if self._runs_code else stated.run.ended_series
         facts = run_facts(self._engine, self._gateway, self._source, ended)
-        path = str(self._source.root) if self._replayed is None else self._replayed.archive
-        held = [replace(each, path=path) for each in self._source.inputs()]
-        if held != stated.run.archive:
-            self._trusted.append("what summary.json and its caveats say about the archive, which has changed since")
-            if self._left_out:
-                self._trusted.append("that the data ended where the run does; the archive now goes on")
-            told = {name: getattr(stated.run, name) for name in OF_ARCHIVE}
-            facts = {name: told.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
-            facts |= {name: told[name] for name in IF_ANY if told[name]}
-        elif self._left_out:
-            raise DivergedError(f"{self._source.root}: contains market events or texts that the run did not read")
-        else:
-            facts["archive"] = held
+        facts = self._with_archive(facts, stated.run, has_changed=archive_changed)
         if warm_up := stated.run.warm_up:
             is_enough = self._engine.warmed if self._runs_code else warm_up.is_enough
             facts["warm_up"] = msgspec.to_builtins(replace(warm_up, is_enough=is_enough))
@@ -312,7 +302,31 @@ class Repeated:
         facts |= {"interrupted": self._engine.is_partial, "log_sha256": log_sha256}
         return check_figures(self._run.root, self._prices, facts)
 
-    def _found(self, made: tuple[str, ...], *, ended_early: bool) -> Audited:
+    def _with_archive(self, facts: dict[str, object], run: RunFacts, *, has_changed: bool) -> dict[str, object]:
+        """Return `facts` with what a summary says about its archive. Raises DivergedError if the archive disagrees.
+
+        A forged summary looks like a changed archive, so only the user can say that it `has_changed`. If it has later
+        data, that explains other files, but nothing else.
+        """
+        root, told = self._source.root, {name: getattr(run, name) for name in OF_ARCHIVE}
+        path = str(root) if self._replayed is None else self._replayed.archive
+        held = facts | {"archive": [replace(each, path=path) for each in self._source.inputs()]}
+        differing = [name for name in OF_ARCHIVE if (held.get(name) or None) != (told[name] or None)]
+        if self._left_out and "archive" not in differing:
+            raise DivergedError(f"{root}: contains market events or texts that the run did not read")
+        for name in differing:
+            if not (has_changed or (name == "archive" and self._left_out)):
+                raise DivergedError(
+                    f"{self._run.root / SUMMARY}: `run.{name}` does not match {root}; if you know that this archive has"
+                    " changed since the run, add --archive-changed"
+                )
+            self._trusted.append(f"`run.{name}` in {SUMMARY}, because the archive has changed since")
+        if self._left_out:
+            self._trusted.append("that the data ended where the run does; the archive now goes on")
+        always = {name: told.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
+        return always | {name: told[name] for name in IF_ANY if told[name]}
+
+    def _found(self, made: tuple[str, ...], failure: Exception | None, *, ended_early: bool) -> Audited:
         """Return what was compared, what that proves, and what it does not prove."""
         archive, trusted = self._source.root, self._gateway.trusted
         texts, fills = self._count(*ARCHIVED), self._count(*get_args(OrderAnswer | Booking))
@@ -347,6 +361,8 @@ class Repeated:
             trusted=(f"the archive {archive} itself", *doubted, *trusted_searches(self._counts), *self._trusted),
             reran=bool(self._code.rerun),
             ends_early=self._left_out,
+            is_unfinished=ended_early,
+            failure=failure,
         )
 
 

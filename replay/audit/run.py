@@ -26,11 +26,14 @@ from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import BOOK, RunDir
 
 
-def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()) -> Audited:
+def audit(
+    run_dir: Path, archive: Place | None = None, code: Sequence[Path] = (), *, archive_changed: bool = False
+) -> Audited:
     """Audit a run. `archive` is the location of its market data, if that has moved since the replay.
 
     `code` are the user's copies of the book's strategy and risk file, which are then run again. Without them, the
-    journal's targets are taken on trust, unless they come from a rule of the library.
+    journal's targets are taken on trust, unless they come from a rule of the library. If they raise where the log of a
+    failed replay ends, the result has that error. `archive_changed` trusts what the summary says about the archive.
 
     Raises DivergedError at the first difference, StoppedError if an agent fails (again), and ArchiveError if the log
     cannot be read or was not kept in full.
@@ -57,4 +60,4 @@ def audit(run_dir: Path, archive: Place | None = None, code: Sequence[Path] = ()
     with ExitStack() as opened:
         if place is None or is_live:
             return audit_live(run_dir, book, allowed, opened)
-        return Repeated(run, book, allowed, replayed, place, counts, opened).audited()
+        return Repeated(run, book, allowed, replayed, place, counts, opened).audited(archive_changed=archive_changed)

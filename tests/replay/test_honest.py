@@ -20,7 +20,7 @@ from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.exchange.simulated import SimulatedExchange
-from quorum.replay.run import Run
+from quorum.replay.run import Run, run_facts
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.voters import BudgetSettings
@@ -101,6 +101,22 @@ def test_audit_accepts_an_archive_that_grew_but_not_one_that_shrank(tmp_path: Pa
     archive(place, bars=[bar(minute=minute, close=100 + minute % 7) for minute in range(199)])
     with pytest.raises(DivergedError, match="the archive has 1 fewer market events than the run read"):
         audit(tmp_path / "run")
+
+
+@pytest.mark.parametrize(("has_grown", "found"), [(False, "run.archive"), (True, "run.duplicates_dropped")])
+def test_a_summary_cannot_excuse_false_facts_by_claiming_other_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, has_grown: bool, found: str
+) -> None:
+    forged = {"archive": [], "duplicates_dropped": 7}
+    monkeypatch.setattr("quorum.replay.run.run_facts", lambda *parts: run_facts(*parts) | forged)
+    place = archive(tmp_path / "archive", bars=[bar(minute=minute, close=100 + minute % 7) for minute in range(20)])
+    rules = replace(BOOK, instruments=(replace(BOOK.instruments[0], id=BTC),))
+    Run(rules, Settings(archive=place, out=tmp_path / "run", report=False)).run(lambda _: None)
+    if has_grown:
+        archive(place, trades=[trade(at=DAY + 21 * NS_PER_MIN)])
+    with pytest.raises(DivergedError, match=f"`{found}` does not match"):
+        audit(tmp_path / "run")
+    assert "run.duplicates_dropped" in " ".join(audit(tmp_path / "run", archive_changed=True).trusted)
 
 
 @pytest.mark.slow

@@ -160,6 +160,10 @@ def test_code_that_raises_ends_a_replay_with_its_own_traceback(
     assert [line.split('"')[1] for line in result.err.splitlines() if line.startswith("  File")] == [file]
     assert "2024-01-09" in result.err.partition(f"\n{ending}: ")[2]
     assert audit(run).derived_events == audit(run, code=[*tmp_path.glob("*.py")]).derived_events > 0
+    without = quorum("audit", run)
+    assert (without.code, "every byte equal; the run did not finish" in without.out) == (0, True)
+    again = quorum("audit", run, "--code", tmp_path / "rule.py", "--code", tmp_path / "limits.py")
+    assert (again.code, "its code fails again" in again.out, f"\n{ending}: " in again.err) == (4, True, True)
 
 
 def test_an_invalid_answer_gets_one_sentence(tmp_path: Path) -> None:
@@ -168,6 +172,8 @@ def test_an_invalid_answer_gets_one_sentence(tmp_path: Path) -> None:
     assert result.code
     assert all(each in sentence for each in ("rule.py", "must be from -1 to 1", "2024-01-09"))
     assert audit(tmp_path / "run").derived_events
+    again = quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py")
+    assert (again.code, "must be from -1 to 1" in again.err) == (4, True)
 
 
 def test_a_what_if_runs_the_strategy_afresh(tmp_path: Path) -> None:

@@ -40,7 +40,6 @@ FIRST = 1_704_067_200_000_000_000
 END = FIRST + 145 * NS_PER_MIN
 """Time by which every agent has emitted an event."""
 TRUSTED = {
-    "run.archive": "what an archive's files are may change while its events stay the same",
     "timing": "how fast a machine was cannot be known afterwards",
 }
 """Parts of `summary.json` that may change unnoticed, and why. docs/audit.md says the same."""

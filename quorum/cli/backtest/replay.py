@@ -138,6 +138,11 @@ def audit(
         list[Path] | None,
         typer.Option(help="Your copy of the book's strategy or risk file, to run again; repeat for each."),
     ] = None,
+    *,
+    archive_changed: Annotated[
+        bool,
+        typer.Option("--archive-changed", help="Trust what the summary says about the archive's files and records."),
+    ] = False,
 ) -> None:
     """Repeat a run and check that it gives the same log.
 
@@ -156,9 +161,15 @@ def audit(
 
     root = open_run(run).root
     with gc_paused():
-        audited = repeat(root, None if archive is None else place_of(archive), code or ())
+        audited = repeat(
+            root, None if archive is None else place_of(archive), code or (), archive_changed=archive_changed
+        )
     market = f"{audited.market_events:,} market events and " if audited.market_events else ""
     early = "; the run ends before its archive does" if audited.ends_early else ""
+    if audited.is_unfinished:
+        early = "; the run did not finish" + (
+            ", and its code fails again where the log ends" if audited.failure else ""
+        )
     say(
         f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"
         f" entries, every byte equal{early}"
@@ -166,6 +177,8 @@ def audit(
     for title, lines in (("proven", audited.proven), ("taken on trust", audited.trusted)):
         single_lines = (" ".join(line.splitlines()) for line in lines)  # an archive's name may span several lines
         say(f"{title}:", *(f"  - {line}" for line in single_lines))
+    if audited.failure:
+        raise audited.failure
 
 
 def parse_speed(text: str) -> float | None:

@@ -14,6 +14,7 @@ from quorum.reports.state import State
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderRejected
@@ -87,6 +88,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Instruments that its strategy leaves to an operator, and those in which it awaits a new signal."""
     position_seq: int = 0
     """Journal entry of the newest change of a position."""
+    changes: dict[str, PositionChanged] = {}
+    """The newest change of each instrument's position, even if that has closed it."""
     journal_seq: int | None = None
     """Last entry of the book's journal."""
     journal_at: int = 0
@@ -183,13 +186,14 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def positions(self) -> dict[str, Decimal]:
-        """Return the signed quantities by instrument: the desk's, unless the projection is newer.
+        """Return the signed quantities by instrument: those that the desk has reported, with its changes since.
 
         `portfolio` may lack records, and keeps those of a time that a restored journal has lost.
         """
-        if self.desk_positions is not None and self.position_seq <= self._processed:
-            return self.desk_positions
-        return self._projected
+        if self.desk_positions is None:
+            return self._projected
+        since = {name: x.quantity for name, x in self.changes.items() if self._processed < x.seq <= self.position_seq}
+        return {name: quantity for name, quantity in sorted((self.desk_positions | since).items()) if quantity}
 
     @property
     def _projected(self) -> dict[str, Decimal]:

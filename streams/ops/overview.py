@@ -169,7 +169,7 @@ class Overview:
         view.desk_positions = event.positions
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
-        view.position_seq = event.seq
+        view.position_seq, view.changes[event.instrument] = event.seq, event
         view.projection.apply(event)
 
     def on_alert_raised(self, view: BookView, event: AlertRaised | ProcessingFailed) -> None:

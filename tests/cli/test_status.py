@@ -169,6 +169,13 @@ def test_the_desks_positions_overrule_those_of_a_time_that_the_journal_has_lost(
     assert ("-0.25" in text, "lost-topic.md" in text) == (False, True)
 
 
+def test_a_booking_after_the_desks_report_changes_only_its_own_position() -> None:
+    overview, positions = busy(), {"ETH/USD@x": Decimal(2), "SOL/USD@x": Decimal(3)}
+    overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(5), positions=positions))
+    overview.apply(event(PositionChanged, 21, instrument="SOL/USD@x", quantity=Decimal(0)))
+    assert books(overview)[0]["positions"] == {"ETH/USD@x": "2"}
+
+
 def test_a_kill_does_not_ask_to_close_what_only_portfolio_still_shows() -> None:
     overview, log, kill = Overview(), MagicMock(), command(KillSwitchPulled, 1)
     assert isinstance(kill, KillSwitchPulled)

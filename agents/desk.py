@@ -163,6 +163,8 @@ class Desk:
     """The instruments to decide on at the end of this moment."""
     active: dict[str, None]
     """The instruments that have a position or an entry."""
+    open_entries: dict[str, None]
+    """The ids of the working entries of all instruments."""
     waiting: dict[str, None]
     """The instruments whose entries need room that others may free."""
     postponed: dict[str, None]
@@ -200,6 +202,8 @@ class Desk:
         """The bars that it has closed, if it came through `step`."""
         self.series: Mapping[str, Published] = {}
         """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
+        self._equity = 0, ZERO
+        """The journal entry at which equity was last added up, and the sum."""
         self._derived: dict[object, Any] = {}
         self._author = f"{book.name}/desk"
 
@@ -211,6 +215,7 @@ class Desk:
         self.texts, self.voting, self.rollout, self.memory = Texts(), Voting(), RolloutState(), Memory()
         self.cause, self.timers, self.due = "", [(0, "")], NEVER
         self.changed, self.active, self.waiting, self.postponed = dict.fromkeys(self.holdings), {}, {}, {}
+        self.open_entries = {}
         self.use_limits({})
 
     def use_limits(self, changes: dict[str, float]) -> None:
@@ -339,10 +344,13 @@ class Desk:
         return self.accounts.cash + self.rates.worth(foreign, self.pair_prices())
 
     def equity(self) -> Decimal:
-        """Return cash plus all positions."""
+        """Return cash plus all positions. They are added up once for a decision, however many instruments ask."""
+        if self._equity[0] == self.seq != self.priced_seq:
+            return self._equity[1]
         equity = self.cash()
         for name in self.active:
             equity += self.value(self.holdings[name])
+        self._equity = self.seq, equity
         return equity
 
     def fee(self, holding: Holding, side: int) -> Decimal:
@@ -364,6 +372,7 @@ class Desk:
             if part := self.holdings.get(key) if key else self:
                 for name, raw in saved.items():
                     setattr(part, name, unpack(raw, _state_types()[name]))
+        self._equity = 0, ZERO
         changes = permitted(self.book.risk, self.breakers.changed_limits)
         self.use_limits(changes)
 

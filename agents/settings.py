@@ -25,7 +25,6 @@ from quorum.agents.text.table import table
 from quorum.agents.timetable import EXPIRING, NOT_CURRENT
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.decisions import BreakerReset
 
 _LASTING = DELISTED, NOT_CURRENT
 
@@ -47,12 +46,15 @@ def continued(before: Desk, book: Book) -> Desk:
         for names in desk.active, desk.waiting, desk.postponed:
             for name in [each for each in names if each not in desk.holdings]:
                 del names[name]
-        _reset_removed(desk, before)
+        for name in sorted(before.holdings.keys() - desk.holdings.keys()):
+            board.suspend(desk, before.holdings[name])
         _adapt_accounts(desk, old)
         _adapt_limits(desk, old)
         for holding in desk.listed:
             if holding.name in before.holdings:
                 _adapt_holding(desk, holding, old)
+            else:
+                board.reopen(desk, holding)
         _adapt_routes(desk)
         reviews.scale_again(desk)
         _adapt_strategy(desk, old)
@@ -61,14 +63,6 @@ def continued(before: Desk, book: Book) -> Desk:
         lessons.adapt(desk, old)
     desk.touch_all()
     return desk
-
-
-def _reset_removed(desk: Desk, before: Desk) -> None:
-    """Log that the breakers of a removed instrument end with it, or the log would show them open for good."""
-    for name in sorted(before.holdings.keys() - desk.holdings.keys()):
-        for rule, constraint in sorted(before.holdings[name].constraints.items()):
-            if constraint.source == "breaker":
-                desk.emit(BreakerReset, name, desk.cause, rule=rule, reason="operator", action=constraint.action)
 
 
 def _adapt_accounts(desk: Desk, old: Book) -> None:

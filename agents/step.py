@@ -205,6 +205,8 @@ def constrain(desk: Desk, holding: Holding) -> None:
         timetable.follow_timetable(desk, before)
         roll(desk, before)
     timetable.follow_timetable(desk, holding)
+    if not holding.instrument.shortable and holding.trade and holding.trade.side < 0:  # opened under earlier settings
+        progress.give_up(desk, holding, -1, "long only")
     if holding.doubted_fills and (problem := faults.implausible_fill(holding)):
         board.halt(desk, holding.name, problem)
     if limit_s := desk.book.breakers.max_data_gap_s:

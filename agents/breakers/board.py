@@ -135,6 +135,21 @@ def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
             reset(desk, name, holding, "new_day" if desk.book.breakers.reset(name) == "day_end" else "cooldown")
 
 
+def suspend(desk: Desk, holding: Holding) -> None:
+    """Keep the open breakers of an instrument that leaves the book. Until it returns, the log shows them as reset."""
+    for name, constraint in sorted(holding.constraints.items()):
+        if constraint.source == "breaker":
+            desk.breakers.suspended.setdefault(holding.name, {})[name] = constraint
+            desk.emit(BreakerReset, holding.name, desk.cause, rule=name, reason="operator", action=constraint.action)
+
+
+def reopen(desk: Desk, holding: Holding) -> None:
+    """Open the breakers with which an instrument once left the book, unless their time is up."""
+    for name, constraint in desk.breakers.suspended.pop(holding.name, {}).items():
+        if (until := max(constraint.until, constraint.last_breach[0])) > desk.now:
+            _open(desk, name, holding, until, reason="it was open when the instrument was removed")
+
+
 def _touch(desk: Desk, holding: Holding | None) -> str:
     """Decide again on what a breaker covers, and return its key."""
     if holding:

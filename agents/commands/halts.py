@@ -53,6 +53,7 @@ def resume(desk: Desk, command: BookResumed) -> None:
         desk.answers.overdue_at = desk.now + ANSWER_WITHIN_NS
     losses.start_afresh(desk)
     desk.breakers.samples.clear()
+    desk.breakers.suspended.clear()
     desk.alert("info", f"resumed by {command.operator}: {command.reason}")
     desk.touch_all()
 

@@ -30,6 +30,7 @@ _IN_WORDS: dict[Why, str] = {
     "passed": "its entry was rejected, because the price had passed its stop or its take-profit",
     "refused": "its entry was rejected",
     "manual": "after a manual trade, it must return something else before it enters again",
+    "long only": "the instrument is not shortable",
 }
 
 
@@ -315,7 +316,9 @@ def _added(trade: Trade, fill: OrderFilled, lot: Lot, leg: SizedLeg | None, shar
         if trade.managed and (leg is None or leg.extra):  # a fill that outruns its cancel has no leg any more
             trade.managed.adds += 1
     stop = lot.stop.price if lot.stop and lot.held == fill.quantity else None
-    if stop and tightest(trade.side, trade.stop, stop) != trade.stop:
+    if stop and not trade.stop:  # it would end the whole position, so it protects all of it, and later adds too
+        trade.stop = trade.stated_stop = stop
+    elif stop and tightest(trade.side, trade.stop, stop) != trade.stop:
         trade.stops[fill.order] = stop
     if trade.adds:
         trade.entry_offset *= exact(share_before)

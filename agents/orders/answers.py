@@ -44,6 +44,7 @@ def record_end(desk: Desk, holding: Holding, id: str) -> Order | None:
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
     if order is None:
         return None
+    desk.open_entries.pop(id, None)
     lot = orders.lots.get(id)
     orders.ended[id] = order, lot and replace(lot, held=ZERO)
     if len(orders.ended) > MAX_ENDED:
@@ -87,6 +88,7 @@ def record_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | 
         orders.backoffs.pop(order.terms.role, None)
         if not order.open:
             (orders.protective if order.protects else orders.working).pop(order.id, None)
+            desk.open_entries.pop(order.id, None)
     empty_lots(holding, order.protects if order else "")
 
 

@@ -44,6 +44,7 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         market_price=float(entry.limit or holding.market.price),
         is_post_only=request.post_only,
     )
+    desk.open_entries[request.id] = None
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
     holding.orders.lots[request.id] = Lot(
         entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit

@@ -213,8 +213,7 @@ def _orders_today(desk: Desk, _: Holding, __: Missing) -> Reading:
 
 
 def _open_orders(desk: Desk, _: Holding, __: Missing) -> Reading:
-    orders = (order for name in desk.active for order in desk.holdings[name].orders.working.values())
-    count, most = sum(order.terms.role == "entry" for order in orders), desk.exact["max_open_orders"]
+    count, most = len(desk.open_entries), desk.exact["max_open_orders"]
     return count < most, most, count
 
 

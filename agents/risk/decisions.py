@@ -30,7 +30,7 @@ def _why_exit(desk: Desk, holding: Holding, terms: Terms) -> tuple[str, ExitKind
     goal, trade, reason = holding.goal, holding.trade, _reason(desk, holding)
     ended_by, managed = (trade.ended_by, trade.managed) if trade else (None, None)
     is_partial = goal.side == -terms.side and goal.most and not ended_by
-    if constraint := desk.constrained(holding, "close"):
+    if constraint := desk.constrained(holding, "close") or (ended_by == "long only" and "not shortable"):
         return f"the position must be closed: {constraint}", None
     if terms.limit:
         return reason, "limit_exit"

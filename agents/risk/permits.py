@@ -7,8 +7,10 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+from msgspec.structs import replace
+
 from quorum.agents.breakers.strategy import ANSWER_WITHIN_NS
-from quorum.agents.common.money import CENT, COST_STEP, exact, floor_to_step, plain, to_cent
+from quorum.agents.common.money import CENT, COST_STEP, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.agents.common.rejections import VETOED, Denial, Reason
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import votes
@@ -39,12 +41,27 @@ def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Deni
         cut.quantity = min(cut.quantity, consent.quantity)
         permits.confirmations.remove(consent)
     elif not entry.leg.schedule and needs_person(desk, holding, entry.leg.side, cut):
+        if holding.goal.request and (smaller := _without_person(desk, holding, entry.leg.side, cut)):
+            return smaller
         proposal = decisions.propose(desk, holding, entry)
         if desk.keeps_trades:
             trades.note_proposal(desk, holding, entry.leg.side, proposal)
         permits.confirmations.append(ask_person(desk, holding, entry.leg, cut.quantity, cut.unit, proposal))
         return None
     return cut
+
+
+def _without_person(desk: Desk, holding: Holding, side: int, cut: Cut) -> Cut | None:
+    """Return the part of a manual entry that needs no confirmation, if there is one.
+
+    It needed none when it took the strategy's place, and has grown since. To ask now would hold up the strategy.
+    """
+    most = desk.exact.get("confirm_above_notional", ZERO)
+    quantity = min(cut.quantity, floor_to_step(most / cut.unit, holding.instrument.lot_size))
+    before, after = to_cent(cut.quantity * cut.unit), to_cent(most)
+    clamp = Clamp(limit="confirm_above_notional", value=plain(most), before=before, after=after)
+    smaller = replace(cut, quantity=quantity, clamps=[*cut.clamps, clamp])
+    return None if is_too_small(holding, quantity, cut.price) or needs_person(desk, holding, side, smaller) else smaller
 
 
 def _find(permits: list[Permit], entry: Missing) -> Permit | None:

@@ -55,8 +55,10 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
     yield from _commanded_limits(desk, after)
     kept_flat = {each.id: each.kept_flat for each in after.instruments}
+    long_only = {each.id for each in after.instruments if not each.shortable}
     for name, what in held.items():
-        yield f"  closes {what} in {name}, because {why}" if (why := kept_flat[name]) else f"  keeps {what} in {name}"
+        why = kept_flat[name] or ("it is not shortable" if what.quantity < 0 and name in long_only else "")
+        yield f"  closes {what} in {name}, because {why}" if why else f"  keeps {what} in {name}"
     if after.cash != before.cash:
         way = "in" if after.cash > before.cash else "out"
         yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"

@@ -79,6 +79,8 @@ class Witness:
                 self._check_answer(entry, answer)
             self._check_accounts()
             self._check_working(is_decided=type(entry) is ClockTicked)
+        working = (order for holding in self.desk.listed for order in holding.orders.working.values())
+        assert self.desk.open_entries.keys() == {order.id for order in working if order.terms.role == "entry"}
         return answers
 
     def change(self, entry: Event, book: Book) -> list[Event]:

@@ -323,3 +323,10 @@ def test_the_operator_learns_that_the_entry_of_a_reversal_has_expired() -> None:
     scene = long_by_strategy()
     [entry] = [each for each in all_of(OrderRequested, scene.send(request(4, "short"))) if each.role == "entry"]
     assert only(AlertRaised, scene.send(expired(entry))).severity == "warning"
+
+
+def test_a_request_that_needed_no_confirmation_does_not_grow_into_one() -> None:
+    scene = risk_scene(manual_trades=True, confirm_above_notional=1_000.0)
+    answers = scene.moment(request(2, "long", max_quantity=Decimal(10)), bar(2, 125.0))
+    assert orders_in(answers)["entry"].quantity == 8
+    assert not all_of(ConfirmationRequested, answers)

@@ -41,6 +41,7 @@ from tests.agents.builders import (
     kill,
     make_book,
     make_input,
+    minutes_of,
     news,
     pause,
     resume,
@@ -220,6 +221,36 @@ def test_a_tripped_breaker_outlives_the_removal_of_its_rule() -> None:
     stage.change(3, breakers={"max_drawdown_pct": None})
     assert only(TradeRejected, stage.send(wants(4, "short"))).reason == "breaker"
     assert only(BreakerReset, stage.send(resume(5))).reason == "operator"
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "is_open"),
+    [(clock(5), True), (resume(5), False), (clock(12), False)],
+    ids=["soon", "resumed", "late"],
+)
+def test_a_tripped_breaker_returns_with_its_instrument(meanwhile: Event, *, is_open: bool) -> None:
+    stage = Stage(BTC, ETH, breakers={"flash_move_pct": 5.0, "cooldown_min": 10})
+    tripped = only(BreakerTripped, stage.send(bar(2, 50.0)))
+    stage.change(3, ETH)
+    stage.send(meanwhile)
+    now = minutes_of(meanwhile.observed_at)
+    answers = stage.change(now, BTC, ETH) + stage.send(bar(now, 50.0), wants(now, "long"))
+    assert [each.until for each in all_of(BreakerTripped, answers)] == [tripped.until] * is_open
+    assert len(all_of(OrderRequested, answers)) == (not is_open)
+    assert len(all_of(OrderRequested, stage.send(clock(12)))) == is_open
+
+
+@pytest.mark.parametrize("fills_late", [False, True])
+def test_a_short_is_closed_once_its_instrument_is_not_shortable(*, fills_late: bool) -> None:
+    stage = Stage(BTC, ETH)
+    stage.set_position("long", key=ETH)
+    entry = stage.send(wants(1, "short"))
+    stage.fill(() if fills_late else entry)
+    answers = stage.change(2, {"id": BTC, "shortable": False}, {"id": ETH, "shortable": False})
+    answers += stage.fill(entry if fills_late else ())
+    assert only(TradeProposed, answers).reason == "the position must be closed: not shortable"
+    assert not all_of(OrderRequested, stage.fill(answers))
+    assert (stage.held(), stage.held(ETH)) == (0, 100)
 
 
 def test_the_kill_switch_survives_settings_changes() -> None:

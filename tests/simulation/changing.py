@@ -365,6 +365,8 @@ class Host:
         self._answer()
         before, old = self.running.snapshot(), self.checker.book
         was_at_rest = self.journal and self.running.due > self._now and not self.desk.postponed
+        targets = [each.goal.target for each in self.desk.listed] if self.journal else []
+        timed_out = {x.instrument for x in targets if x and 0 < x.until <= self._now}  # their exits wait for late bars
         answers = self._process(self._input(BookChangeRequested, operator="ann", settings=settings_of(book)))
         entry, response = self.journal[-1], answers[0]
         if isinstance(response, BookChangeRefused):
@@ -379,7 +381,10 @@ class Host:
             answers = [*answers, *self._process(self._input(ClockTicked))]
         closing = {instrument.id for instrument in book.instruments if instrument.closing}
         reopened = {instrument.id for instrument in old.instruments if instrument.closing} - closing
+        closing |= {x.id for x in book.instruments if not x.shortable and self.checker.accounts.quantity[x.id] < 0}
         for answer in answers:
+            if isinstance(answer, TradeApproved) and answer.exit_kind == "time_exit" and answer.key in timed_out:
+                continue
             if isinstance(answer, TradeApproved) and answer.reduce_only and answer.instrument not in closing:
                 self.checker.report("traded", answer, answer.instrument, "new settings closed a position")
             canceled = self.checker.orders[answer.order].request if isinstance(answer, CancelRequested) else None

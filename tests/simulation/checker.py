@@ -333,7 +333,7 @@ class Checker:
             self._report("beyond approval", request, name, text)
         elif decision.continues:
             parts = [other for other in siblings if other.first is decision.continues]
-            if sum((each.filled + each.left for each in parts), request.quantity) > parts[0].request.quantity:
+            if sum((x.filled - x.covered + x.left for x in parts), request.quantity) > parts[0].request.quantity:
                 self._report("beyond approval", request, name, "a schedule asks for more than its first order")
         order.rungs = [other for other in siblings if other.left and other.request.side == request.side]
         order.widest = next((other.widest for other in siblings if other.decision is decision), None)
@@ -373,6 +373,7 @@ class Checker:
         before = self.accounts.quantity[name]
         self._realised = self.accounts.fill(name, fill)
         after = self.accounts.quantity[name]
+        order.covered += min(fill.quantity, max(-order.sign * before, ZERO))
         if order.request.is_stop_entry and not order.request.limit_price and before * order.sign < 0:
             self._report("opposed", fill, name, f"a stop entry traded against a position of {before}")
         if after * order.sign > 0:

@@ -154,8 +154,9 @@ class Intents:
         if not side or is_satisfied or call.answered or is_blocked or not call.followed:
             call.free_bars = 0
             return
-        call.free_bars += bar.observed_at > call.seen_at  # bars that arrive together are decided together
-        call.seen_at = bar.observed_at
+        if bar.observed_at <= call.seen_at:  # bars that arrive together are decided together, after the last of them
+            return
+        call.free_bars, call.seen_at = call.free_bars + 1, bar.observed_at
         rest = max(1, 60 * NS_PER_MIN // bar.interval_ns) + PATIENCE_BARS
         waits = call.too_small_at and call.bars <= call.too_small_at + rest
         if call.free_bars > PATIENCE_BARS and not waits:

@@ -49,6 +49,8 @@ class Order:
     """Exits that were working at the request, or were requested with it."""
     fills: list[OrderFilled] = field(default_factory=list)
     filled: Decimal = ZERO
+    covered: Decimal = ZERO
+    """The part of `filled` that has closed a position on the other side, and so has opened nothing."""
     end: End | None = None
     cancel_at: int | None = None
     """Time at which the first cancel request was observed, in ns."""

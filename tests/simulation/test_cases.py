@@ -1,4 +1,4 @@
-"""Regression tests: four small markets that once broke a risk invariant, bar by bar."""
+"""Regression tests: markets that once broke a risk invariant, or seemed to."""
 
 from __future__ import annotations
 
@@ -6,6 +6,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
+import pytest
+
+from benchmarks.hostile import check_seed, mixed_options
 from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
@@ -107,3 +110,17 @@ def test_a_fourfold_gap_against_a_short_may_make_equity_negative() -> None:
     )
     assert min(event.equity for event in gap.events if isinstance(event, EquityMarked)) < 0
     assert violations(gap.scenario.book, gap.events) == []
+
+
+SEEDS = {
+    "a retry falls due within a burst of late bars": 14474,
+    "only an earlier add has a stop": 14590,
+    "a manual entry outgrows the limit for confirmations": 14714,
+    "a schedule's first order covers a short": 14736,
+    "new settings arrive just as a target's time is up": 14958,
+}
+
+
+@pytest.mark.parametrize("seed", SEEDS.values(), ids=list(SEEDS))
+def test_a_rare_hostile_market_keeps_all_promises(seed: int) -> None:
+    assert check_seed(seed, **mixed_options(seed))[1] == []

@@ -77,6 +77,11 @@ def test_the_server_starts_without_what_only_its_jobs_need() -> None:
     subprocess.run([sys.executable, "-c", probe], cwd=ROOT, check=True)
 
 
+def test_a_replay_or_a_sweep_starts_without_arrow_functions() -> None:
+    probe = "import sys, quorum.replay.run, quorum.research.experiments.sweep; "
+    subprocess.run([sys.executable, "-c", probe + "assert 'pyarrow.compute' not in sys.modules"], cwd=ROOT, check=True)
+
+
 def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:
     assert "numba" not in loaded("--version", prints=str(this_software()))
 

@@ -131,10 +131,10 @@ def _follow_prices(desk: Desk, holding: Holding, frame: Frame, rows: Ints, price
     """Note the ticks of one instrument."""
     market, is_quote = holding.market, frame.kind[rows] == QUOTE
     market.price_before, market.price = prices.item(-2) if len(rows) > 1 else market.price, prices.item(-1)
-    market.row = row = next(frame.rows(rows.item(-1), rows.item(-1) + 1))
+    market.row = row = frame.row(rows.item(-1))
     market.priced_at, market.seen_at, market.bar_delay = row[3], row[4], 0
     if len(quotes := rows[is_quote]):
-        market.quote = next(frame.rows(quotes.item(-1), quotes.item(-1) + 1))
+        market.quote = frame.row(quotes.item(-1))
     if (bar := market.forming) and len(own := prices[~is_quote] if market.source == FROM_TRADES else prices):
         bar.high, bar.low, bar.close = max(bar.high, float(own.max())), min(bar.low, float(own.min())), own.item(-1)
         bar.volume = np.concatenate(([bar.volume], frame.values[rows[~is_quote], 1])).cumsum().item(-1)

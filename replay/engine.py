@@ -166,7 +166,7 @@ class Engine:
             last = lo + count - 1
             self.exchange.absorb(frame, lo, last + 1)
             skip_bars(desk, runs.bars(lo, last))
-            see(desk, next(frame.rows(last, last + 1)))
+            see(desk, frame.row(last))
             self.rows, lo = self.rows + count, last + 1
             if target:
                 rule.state([target], desk.now, self._apply)

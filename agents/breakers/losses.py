@@ -9,7 +9,7 @@ from __future__ import annotations
 from math import inf
 
 from quorum.agents.breakers.board import is_open, trip
-from quorum.agents.breakers.windows import SLOTS, fall_pct, highest, remember
+from quorum.agents.breakers.windows import SLOTS, covers, fall_pct, highest, remember
 from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
@@ -48,12 +48,15 @@ def note_peak(desk: Desk, until: int) -> None:
     """Count the equity of the moment that has just ended towards the peaks. It has lasted until the next one."""
     if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
-    state = desk.breakers
-    marks = state.peak, state.recent_peaks[0][1] if state.recent_peaks else 0.0
+    state, peaks = desk.breakers, desk.breakers.recent_peaks
+    has_window = desk.book.breakers.max_rolling_loss_pct
+    if state.equity <= state.peak and (not has_window or covers(peaks, until // SLOT_NS, state.equity)):
+        return
+    marks = state.peak, peaks[0][1] if peaks else 0.0
     state.peak, recent = max(state.peak, state.equity), 0.0
-    if desk.book.breakers.max_rolling_loss_pct:
-        remember(state.recent_peaks, max(desk.now // SLOT_NS, until // SLOT_NS - 1), state.equity)
-        recent = highest(state.recent_peaks, until // SLOT_NS)
+    if has_window:
+        remember(peaks, max(desk.now // SLOT_NS, until // SLOT_NS - 1), state.equity)
+        recent = highest(peaks, until // SLOT_NS)
     if (state.peak, recent) != marks:
         set_floor(desk)
 
@@ -118,7 +121,8 @@ def _estimate(desk: Desk) -> None:
         equity += float(balance.cash) * float(desk.rates.of(currency, prices))
     for holding in map(desk.holdings.__getitem__, desk.active):
         holding.units = float(holding.position.quantity) * float(holding.instrument.multiplier)
-        holding.units *= float(desk.rate(holding))
+        if holding.index in desk.rates.foreign:
+            holding.units *= float(desk.rates.at(holding.index, prices))
         equity += holding.units * holding.market.price * _multiple(holding)
     desk.breakers.equity = equity
 

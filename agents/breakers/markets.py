@@ -12,9 +12,9 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 def measure_row(desk: Desk, holding: Holding, row: Row, close_before: float) -> None:
     """Measure a market event that has been recorded. `close_before` is that of the last bar before it."""
-    kind, *_, values, _, _ = row
+    kind, _, _, _, _, values, _, _ = row
     settings, market = desk.book.breakers, holding.market
-    if close_before and market.close != close_before:
+    if settings.flash_move_pct and close_before and market.close != close_before:
         board.measure(desk, "flash_move", 100.0 * abs((market.close - close_before) / close_before), holding)
     if kind == QUOTE and market.price:
         board.measure(desk, "spread", 10_000.0 * (values[1] - values[0]) / abs(market.price), holding)

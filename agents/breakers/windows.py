@@ -23,6 +23,11 @@ def remember(peaks: Peaks, slot: int, value: float) -> None:
         peaks.append((slot, value))
 
 
+def covers(peaks: Peaks, slot: int, value: float) -> bool:
+    """Return whether a slot is the newest and has at least this value, so that there is nothing to remember."""
+    return bool(peaks) and peaks[-1][0] == slot and peaks[-1][1] >= value
+
+
 def highest(peaks: Peaks, slot: int) -> float:
     """Return the highest value of the window that ends with a slot, and forget what lies before it."""
     while peaks and peaks[0][0] < slot - SLOTS:

@@ -21,7 +21,7 @@ from quorum.schemas.zones import DAY_S, HOUR_S, day_of, transitions
 
 THURSDAY, SATURDAY, SUNDAY = 3, 5, 6
 """Weekdays, counted from Monday. 1970 began on a Thursday."""
-_DAYS = LATEST_NS // NS_PER_DAY + 14
+DAYS = LATEST_NS // NS_PER_DAY + 14
 """Number of days in a calendar. A session follows the latest time that an event can have."""
 IntOrInts = TypeVar("IntOrInts", int, Ints)
 F = TypeVar("F", bound=Callable[..., object])
@@ -186,16 +186,16 @@ def weekday_of(day: IntOrInts) -> IntOrInts:
 
 def local_sessions(hours: TradingHours) -> Ints:
     """Return int64[3, sessions]: the dates, and the opens and closes in local time, in order."""
-    tables, first, is_ordinary = [], 0, np.ones(_DAYS, np.bool_)
+    tables, first, is_ordinary = [], 0, np.ones(DAYS, np.bool_)
     is_ordinary[_days(hours.special_days)] = False
     ends = sorted(hours.before)
-    for end, week in zip([*_days(ends), _DAYS], [*map(hours.before.__getitem__, ends), hours], strict=True):
+    for end, week in zip([*_days(ends), DAYS], [*map(hours.before.__getitem__, ends), hours], strict=True):
         days, trades = np.arange(first, end), np.array([name in week.days for name in WEEKDAYS])
         tables += _sessions_on(days[trades[weekday_of(days)] & is_ordinary[days]], week.sessions)
         first = end
     for date, sessions in hours.special_days.items():
         tables += _sessions_on(np.array(_days([date])), sessions)
-    latest = np.full(_DAYS, NS_PER_DAY)
+    latest = np.full(DAYS, NS_PER_DAY)
     latest[_days(hours.early_closes)] = [*map(_time_of_day, hours.early_closes.values())]
     latest[_days(hours.holidays)] = -NS_PER_DAY
     table = np.concatenate(tables, axis=1)

@@ -158,6 +158,17 @@ class Frame:
         ids, depth = self.ids[lo:hi] or repeat(""), repeat(b"") if self.depth is None else self.depth[lo:hi]
         return zip(*[column[lo:hi].tolist() for column in self.columns], ids, depth, strict=False)
 
+    def row(self, i: int) -> Row:
+        """Return one of the `rows`."""
+        kind, k, number, occurred_at, observed_at, values = self.columns
+        numbers = kind.item(i), k.item(i), number.item(i), occurred_at.item(i), observed_at.item(i)
+        return (
+            *numbers,
+            values[i].tolist(),
+            self.ids[i] if self.ids else "",
+            b"" if self.depth is None else self.depth[i],
+        )
+
     def depth_of(self, row: int) -> tuple[float, ...]:
         """Return the `depth` of the quote in row `row`."""
         return () if self.depth is None else tuple(np.frombuffer(self.depth[row]).tolist())

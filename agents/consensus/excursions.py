@@ -18,7 +18,8 @@ def follow_row(predictions: Predictions, row: Row, last: float) -> None:
     began, (first, high, low) = (at - int(values[5]), values[:3]) if kind == BAR else (at, [last] * 3)
     newest = predictions.open[-1]
     if began >= newest.made_at and not newest.awaits:  # it counts in full for all of them
-        predictions.high, predictions.low = max(predictions.high, high), min(predictions.low, low)
+        if high > predictions.high or low < predictions.low:
+            predictions.high, predictions.low = max(predictions.high, high), min(predictions.low, low)
         return
     for each in predictions.open:
         if at < each.made_at:

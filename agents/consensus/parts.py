@@ -169,9 +169,11 @@ def _account(desk: Desk, holding: Holding, price: PricePart) -> AccountPart:
 
 def remember_vote(desk: Desk, event: VerdictGiven) -> None:
     """Remember a BUY or a SELL. Its reasoning is not kept: an injection in it would reach every later question."""
+    if "votes" not in desk.derived(Chart).slots:
+        return
     is_known = event.model in desk.book.asked and event.instrument in desk.holdings
     is_vote = event.action != "HOLD" and not event.question.startswith(ANALYSIS)
-    if "votes" in desk.derived(Chart).slots and is_known and is_vote:
+    if is_known and is_vote:
         votes = desk.voting.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
         vote = VotePart(
             cites=event.id,
@@ -188,5 +190,5 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
 
 def remember_outcome(desk: Desk, event: OutcomeMeasured) -> None:
     """Add its outcome to a remembered vote."""
-    votes = desk.voting.questions.votes.get(f"{event.model} {event.instrument}", [])
-    votes[:] = [replace(x, return_pct=event.return_pct) if x.cites == event.prediction else x for x in votes]
+    if votes := desk.voting.questions.votes.get(f"{event.model} {event.instrument}"):
+        votes[:] = [replace(x, return_pct=event.return_pct) if x.cites == event.prediction else x for x in votes]

@@ -13,7 +13,7 @@ NOT_APPLIED = "was not applied"
 
 def is_delisted(holding: Holding) -> bool:
     """Return whether an instrument has been delisted."""
-    return any(kind in holding.market.actions for kind in DELISTINGS)
+    return not holding.market.actions.keys().isdisjoint(DELISTINGS)
 
 
 def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied | None:

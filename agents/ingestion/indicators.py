@@ -47,11 +47,13 @@ def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSett
     fast, slow, change = periods.ema_fast, periods.ema_slow, close - before
     market.ema_fast += (close - market.ema_fast) * (1.0 / (count + 1) if count < fast else 2.0 / (fast + 1.0))
     market.ema_slow += (close - market.ema_slow) * (1.0 / (count + 1) if count < slow else 2.0 / (slow + 1.0))
-    weight, (gain, loss) = 1.0 / min(count, periods.rsi), (change, 0.0) if change > 0.0 else (0.0, -change)
+    gain, loss = (change, 0.0) if change > 0.0 else (0.0, -change)
+    weight = 1.0 / count if count < periods.rsi else 1.0 / periods.rsi
     market.gain += (gain - market.gain) * weight
     market.loss += (loss - market.loss) * weight
     atr, decay = (market.atr, periods.volatility_decay) if count > 1 else (0.0, 0.0)
-    market.atr = atr + (max(bar.high, before) - min(bar.low, before) - atr) * (1.0 / min(count, periods.atr))
+    true_range = max(bar.high, before) - min(bar.low, before)
+    market.atr = atr + (true_range - atr) * (1.0 / count if count < periods.atr else 1.0 / periods.atr)
     market.variance = decay * market.variance + (1.0 - decay) * move * move
     market.usual_variance += (move * move - market.usual_variance) / min(REGIME_BARS, count)
     market.peak = max(market.peak, close)

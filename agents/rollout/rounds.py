@@ -65,6 +65,8 @@ def record_verdict(desk: Desk, event: VerdictGiven) -> None:
 
     An answer at a stale price counts as HOLD: nobody could trade it, and the model may know the present price.
     """
+    if not desk.rollout.trials:
+        return
     for name, trial in desk.rollout.trials.items():
         asked = next((each for each in reversed(trial.rounds) if event.question in each.questions), None)
         if asked is None or event.model not in (name, asked.incumbent):
@@ -91,6 +93,8 @@ def restate(desk: Desk, event: ActionApplied) -> None:
 
 def close_due(desk: Desk) -> Iterator[ModelStageChanged]:
     """Close the rounds that are over, once their last bars are in. Yield the changes of stage that follow."""
+    if not desk.rollout.trials:
+        return
     _start_answers(desk)
     for name, trial in desk.rollout.trials.items():
         while trial.rounds and trial.rounds[0].due <= desk.now:

@@ -8,9 +8,9 @@ from typing import get_type_hints
 import numpy as np
 
 from quorum.agents.common.bars import Candle
-from quorum.agents.common.calendar import Calendar, weekday_of
+from quorum.agents.common.calendar import DAYS, Calendar, weekday_of
 from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
+from quorum.agents.common.periods import MONTH_S, WEEK_S, first_dates, period_of_bars
 from quorum.agents.series.define import Bar
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.zones import DAY_S, HOUR_S
@@ -96,10 +96,14 @@ def intraday_bars(calendar: Calendar | None, length_s: int, starts: Ints, prices
 @lru_cache(32)
 def trading_days(calendar: Calendar | None) -> tuple[Ints, ...]:
     """Return each trading day's date, open and close, the first dates of its week and month, and its month's number."""
-    calendar = calendar or always_open()
-    dates, opens, closes = (times // NS_PER_S for times in (calendar.days, calendar.day_opens, calendar.day_closes))
-    numbers = dates.astype("datetime64[s]").astype("datetime64[M]").astype(np.int64) % 12 + 1
-    return dates, opens, closes, first_dates(dates, WEEK_S), first_dates(dates, MONTH_S), numbers
+    if calendar:
+        dates, opens, closes = (times // NS_PER_S for times in (calendar.days, calendar.day_opens, calendar.day_closes))
+    else:
+        dates = opens = np.arange(DAYS, dtype=np.int64) * DAY_S
+        closes = opens + DAY_S
+    months = dates.astype("datetime64[s]").astype("datetime64[M]")
+    firsts, numbers = months.astype("datetime64[s]").astype(np.int64), months.astype(np.int64) % 12 + 1
+    return dates, opens, closes, first_dates(dates, WEEK_S), firsts, numbers
 
 
 def date_fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:

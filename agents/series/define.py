@@ -87,8 +87,10 @@ class Want(Terms):
 
     def __new__(cls, *values: Any, **terms: Any) -> Self:
         """Take the `Terms`."""
-        if "target" in terms or "target_pct" in terms:
-            terms = {name.replace("target", "take_profit"): term for name, term in terms.items()}
+        if "target" in terms:
+            terms["take_profit"] = terms.pop("target")
+        if "target_pct" in terms:
+            terms["take_profit_pct"] = terms.pop("target_pct")
         return Terms.__new__(cls, *values, **terms)
 
 

@@ -37,14 +37,21 @@ def _vote(bar: Bar, last: float, signal: float, weight: float) -> float:
 
 def in_words(shown: Iterable[tuple[str, float]]) -> str:
     """Return a rule's values for the log. A value named `score.trend` is a share of the value named `score`."""
-    values, texts = dict(shown), []
-    for name in (name for name in values if "." not in name):
-        groups: dict[str, list[str]] = {"bullish": [], "bearish": [], "neutral": []}
-        for path, share in values.items():
-            if path.startswith(f"{name}."):
-                signal = path.partition(".")[2].replace("_", " ")
-                group = "bullish" if share > 0.0 else "bearish" if share < 0.0 else "neutral"
-                groups[group].append(f"{signal} {share:+.2f}" if share else signal)
-        why = "; ".join(f"{group}: {', '.join(signals)}" for group, signals in groups.items() if signals)
-        texts.append(f"{name} {values[name] + 0.0:.6g}{f' ({why})' if why else ''}")
-    return ", ".join(texts)
+    texts, shares = {}, dict[str, dict[str, float]]()
+    for path, value in shown:
+        name, _, signal = path.partition(".")
+        if signal:
+            shares.setdefault(name, {})[signal] = value
+        else:
+            texts[name] = f"{name} {value + 0.0:.6g}"
+    for name, own in shares.items():
+        texts[name] += f" ({_by_side(own)})"
+    return ", ".join(texts.values())
+
+
+def _by_side(shares: dict[str, float]) -> str:
+    groups: dict[str, list[str]] = {"bullish": [], "bearish": [], "neutral": []}
+    for name, share in shares.items():
+        signal, group = name.replace("_", " "), "bullish" if share > 0.0 else "bearish" if share < 0.0 else "neutral"
+        groups[group].append(f"{signal} {share:+.2f}" if share else signal)
+    return "; ".join(f"{group}: {', '.join(signals)}" for group, signals in groups.items() if signals)

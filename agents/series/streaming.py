@@ -77,11 +77,18 @@ class Indicators:
 
     def slots(self, series: Input) -> list[int]:
         """Return a series' `slot` for each instrument."""
-        return [self.slot(series, k) for k in range(len(self._order))]
+        first, count = self.slot(series, 0), len(self._order)
+        return [first] * count if series.instrument >= 0 else [*range(first, first + count)]
 
     def are_ready(self, arguments: Iterable[object], k: int) -> bool:
         """Return whether all series among some arguments have a value for an instrument."""
         return all(has_value(self.values[self.slot(each, k)]) for each in arguments if type(each) is Input)
+
+    def ready_among(self, arguments: Iterable[object], indexes: list[int]) -> list[int]:
+        """Return those of some instruments for which the arguments `are_ready`."""
+        for slots in (self.slots(each) for each in arguments if type(each) is Input):
+            indexes = [k for k in indexes if has_value(self.values[slots[k]])]
+        return indexes
 
     def constant(self, value: object) -> int:
         """Append a constant to `values`, and return its index."""
@@ -205,13 +212,16 @@ def _indicator(indicators: Indicators, node: Node, first: int) -> Update:
         )
         for k in range(len(indicators.is_member))
     ]
+    inputs = [
+        indicators.reader([indicators.slot(x, k) for x in node.inputs], is_users=False) for k in range(len(readers))
+    ]
     stays_ready = all(each.instrument != ALL for each in node.inputs)
 
     def update(bars: Bars) -> None:
         for _, k, bar in bars:
             slot = first + k
             if not is_ready[slot]:
-                if not indicators.are_ready(node.arguments, k):
+                if not all(map(has_value, inputs[k](values))):
                     continue
                 is_ready[slot] = stays_ready
             values[place_of_bar] = bar

@@ -82,7 +82,7 @@ class Portfolio:
         bar = closed[0][1]
         if self._period_s <= self._desk.bar_s:
             return True
-        calendars = dict.fromkeys(holding.calendar for holding, _ in closed)
+        calendars = {holding.calendar for holding, _ in closed}
         ends_at = max(period_of(each, bar.start, bar.end - bar.start, self._period_s)[1] for each in calendars)
         if not ends_at:  # the bar lies in no session
             return False
@@ -92,14 +92,14 @@ class Portfolio:
 
     def _members(self) -> list[Holding]:
         """Return the instruments that can be traded, have all values, and have had a price within two weeks."""
-        desk, arguments = self._desk, [*self._inputs.arguments.values()]
+        desk, inputs = self._desk, self._inputs
+        ready = inputs.indicators.ready_among(inputs.read, [each.index for each in self._order])
         oldest = desk.now - 2 * max(WEEK_S, desk.bar_s) * NS_PER_S
         return [
             each
-            for each in self._order
-            if self._inputs.priced_at(each) >= oldest and each.instrument.is_member(desk.now)
+            for each in map(desk.listed.__getitem__, ready)
+            if inputs.priced_at(each) >= oldest and each.instrument.is_member(desk.now)
             if not (each.instrument.kept_flat or is_delisted(each) or 0 < each.instrument.closes_at <= desk.now)
-            if self._inputs.indicators.are_ready(arguments, each.index)
         ]
 
     def _argument(self, argument: object, members: list[Holding]) -> object:

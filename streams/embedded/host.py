@@ -54,6 +54,8 @@ class Uncommitted:
     """The work of the turns since the last commit."""
 
     written: Written = field(default_factory=list)
+    emitted: list[Event] = field(default_factory=list)
+    """The desk's events among them."""
     queued: int = 0
     """Number of records that were read from the inbox."""
     inputs_read: int = 0
@@ -273,10 +275,14 @@ class Host(Part):
     def _commit(self, now: int) -> None:
         done, self._open = self._open, Uncommitted()
         if done.written or done.inputs_read:
-            self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
+            end = self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
             self._committed_s = time.monotonic()
+            entries = [event for topic, event in done.written if topic == JOURNAL]
+            if entries and (on_commit := self._log.on_commit):
+                on_commit(entries, end)
         self.inbox.remove(done.queued)
         self._sequenced.processed(done.topics)
+        self._decided.processed(self._name, self.trading.desk.seq, self.trading.desk.now, done.emitted)
 
     def _progress(self) -> Written:
         """Return the desk's report, if it has taken entries since the last one. It ends each commit of its output."""
@@ -307,7 +313,7 @@ class Host(Part):
             return []
         first = [] if desk.seq else [desk.software_event(entries[0].observed_at)]
         emitted, self._has_decided = self.trading.decide(entries, lambda _: now), True
-        self._decided.processed(desk.name, desk.seq, desk.now, emitted)
+        self._open.emitted += emitted
         if failure := desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
         return _with_topics([*first, *emitted])

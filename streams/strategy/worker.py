@@ -22,7 +22,7 @@ from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.operations import StateSaved, StrategySaved
 from quorum.strategies.host.follower import Follower
 from quorum.strategies.library import library
-from quorum.streams.journal.entries import BEHIND_NS
+from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.strategy.process import FollowerProcess, ProcessLostError
 
 SAVE_EVERY_NS = 60 * NS_PER_S
@@ -150,7 +150,8 @@ class Followers:
 
     def _answer(self, books: Sequence[HostedBook]) -> None:
         now = self._clock()
-        self._log.publish([answer for book in books for answer in book.follower.answers(now)])
+        # Dated now, a prompt answer would move the book's time past the bars that are on their way, and make them late.
+        self._log.publish([answer for book in books for answer in book.follower.answers(now - TICK_NS)])
         due = (book for book in books if now >= book.save_at and book.follower.is_loaded)
         if unsaved := next(due, None):  # one at a time, because the other books wait meanwhile
             unsaved.save(self._log, now)

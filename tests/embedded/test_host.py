@@ -356,3 +356,18 @@ def test_a_halt_during_an_outage_cancels_entries_before_the_first_price(halt: ty
         rig.restart()
         rig.trade(1, 994)
         assert bool(rig.entries(OrderFilled)) == buys
+
+
+def test_the_strategy_answers_within_the_commit_of_a_bar_and_its_failure_spares_the_desk(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.trade(3)
+    rig.tick()
+    rig.host.turn()
+    assert [each.topic for each in rig.host.inbox.oldest(9)] == ["targets"]
+    monkeypatch.setattr(rig.strategy._strategies, "process", lambda _: 1 / 0)
+    rig.tick()
+    rig.host.turn()
+    assert len(rig.entries(TradeTicked)) == 5
+    with pytest.raises(ZeroDivisionError):
+        rig.strategy.turn()

@@ -111,7 +111,7 @@ class Follower:
                 self.seq = entry.seq
 
     def answers(self, now: int) -> list[Event]:
-        """Return what to publish at the time `now`. Call it at the journal's end, so that old moments are skipped."""
+        """Return what to publish, dated `now` or later. Call it at the journal's end, to skip old moments."""
         desk, state = self.running.desk, self._state
         if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
             return []

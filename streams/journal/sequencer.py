@@ -13,7 +13,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from logging import getLogger
 from statistics import median_low
 from typing import Literal
@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
-from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.journal.clock import JournalClock
@@ -89,6 +89,17 @@ class Pace:
             yielded_s = min(free_s + 2 * usual_s - GATHER_S, began_s + MAX_YIELD_S)
             self._free_at_s = min(max(free_s + TRANSACTION_S + BOOK_S * books, yielded_s), began_s + MAX_WAIT_S)
             return max(self._free_at_s, began_s + GATHER_S)
+
+
+def undecided(entries: Sequence[Event], *, is_behind: bool) -> set[str]:
+    """Return the books whose moment ends with these entries.
+
+    Only a desk knows whether a price moves a stop or trips a breaker, and asking it would cost a round trip. So any
+    current price ends the moment, except for a bar without a delay: nobody would wait for the others of its time.
+    """
+    books = {entry.book for entry in entries if type(entry) not in MARKET_EVENTS}
+    newest = {} if is_behind else {entry.book: entry for entry in entries}
+    return books | {book for book, x in newest.items() if type(x) is not BarClosed or x.observed_at > x.occurred_at}
 
 
 class Sequencer(Part):
@@ -253,7 +264,7 @@ class Sequencer(Part):
         """Process the available records, add clock entries if they are due, and write everything in one transaction.
 
         Clock entries that move the time wait until no older records are left on the inputs. But only a clock entry
-        makes a desk place orders, so one follows at once after targets, fills and commands.
+        makes a desk place orders, so one follows at once after any input that may call for some.
         """
         wait_s, gather_s = WAIT_S, 0.0
         if not inputs.is_behind:
@@ -274,8 +285,7 @@ class Sequencer(Part):
             self._next_tick = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.lags())
         else:
-            undecided = {entry.book for entry in entries if type(entry) not in MARKET_EVENTS}
-            for book in sorted(undecided & self._start_times.keys()):
+            for book in sorted(undecided(entries, is_behind=inputs.is_behind) & self._start_times.keys()):
                 self._journal.end_moment(book, entries)
         self._meter.processed(record.topic for record in records)
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper

@@ -287,3 +287,12 @@ def test_rejects_invalid_book_settings(kafka: Kafka) -> None:
     assert all("BookChangeRequested.settings" in reason for reason in reasons(kafka))
     assert f"are those of new, not of {other}" in reasons(kafka)[2]
     assert not entries(kafka, "new")
+
+
+def test_a_price_is_decided_without_waiting_for_the_next_second(kafka: Kafka) -> None:
+    now = time.time_ns()
+    with sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), "alpha", clock=lambda: now):
+        wait_for(lambda: bool(entries(kafka, "alpha")))
+        send(kafka, [trade(KEYS[0], 1, now)])
+        wait_for(lambda: len(entries(kafka, "alpha")) > 1)
+    assert [type(each) for each in entries(kafka, "alpha")] == [ClockTicked, TradeTicked, ClockTicked]

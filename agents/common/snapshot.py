@@ -48,12 +48,6 @@ class Reindex:
         self.place_of = {old: places[name] for old, name in enumerate(saved) if name in places}
         """Saved index to current index, without instruments that have left the book."""
 
-    def rows(self, saved: np.ndarray, fresh: np.ndarray) -> np.ndarray:
-        """Return `fresh` with the saved value or row of each instrument that is still in the book."""
-        for old, now in self.place_of.items():
-            fresh[now] = saved[old]
-        return fresh
-
     def items(self, saved: Sequence[T], fresh: Sequence[T]) -> list[T]:
         """Return `fresh` with the saved item of each instrument that is still in the book."""
         moved = list(fresh)

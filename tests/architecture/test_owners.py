@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import sys
 
-import msgspec
 import pytest
 
 from quorum.agents.state import memory, rollout, texts, trading, voting
@@ -32,11 +31,11 @@ def trespasses(monkeypatch: pytest.MonkeyPatch) -> set[str]:
     """Collect the assignments to a field that come from outside its owner."""
     found, owners = set(), {record: owner for owner, records in OWNED.items() for record in records}
 
-    def assign(record: msgspec.Struct, name: str, value: object) -> None:
+    def assign(record: object, name: str, value: object) -> None:
         module = sys._getframe(1).f_globals["__name__"]
         if module.removeprefix("quorum.agents.").split(".")[0] not in (owners[type(record)], *OPERATORS):
             found.add(f"{module} writes {type(record).__name__}.{name}")
-        msgspec.structs.force_setattr(record, name, value)
+        getattr(type(record), name).__set__(record, value)
 
     for record in owners:
         monkeypatch.setattr(record, "__setattr__", assign)

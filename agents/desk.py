@@ -38,6 +38,7 @@ from quorum.agents.state.trading import (
     Peaks,
     Permits,
     Signal,
+    Statement,
     Trade,
     Wait,
 )
@@ -169,6 +170,8 @@ class Desk:
     """The instruments whose entries need room that others may free."""
     postponed: dict[str, None]
     """The instruments that wait for bars or for an answer from outside. Each decision takes them up again."""
+    scheduled: dict[str, list[Statement]]
+    """By instrument, the parts of its newest target that wait for an auction, earliest first."""
     timers: list[tuple[int, str]]
     """A heap of times, each with an instrument, or with an empty name for the whole book."""
     due: int
@@ -215,7 +218,7 @@ class Desk:
         self.texts, self.voting, self.rollout, self.memory = Texts(), Voting(), RolloutState(), Memory()
         self.cause, self.timers, self.due = "", [(0, "")], NEVER
         self.changed, self.active, self.waiting, self.postponed = dict.fromkeys(self.holdings), {}, {}, {}
-        self.open_entries = {}
+        self.open_entries, self.scheduled = {}, {}
         self.use_limits({})
 
     def use_limits(self, changes: dict[str, float]) -> None:

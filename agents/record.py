@@ -228,7 +228,7 @@ def record_corporate_action(desk: Desk, holding: Holding, event: ActionTaken) ->
         permits.end_all(desk, holding, "the position has changed since")
     markets.restate_moves(holding, action.factor)
     if action.action == "split":
-        restating.split_goal(holding, action)
+        restating.split_goal(desk, holding, action)
         answers.split_orders(holding, action)
     elif action.action == "delisting":
         timetable.keep_flat(holding, DELISTED)

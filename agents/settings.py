@@ -43,7 +43,7 @@ def continued(before: Desk, book: Book) -> Desk:
     desk, old = started(book, before.began_at), before.book
     desk.restore(before.snapshot())
     with localcontext(CONTEXT):
-        for names in desk.active, desk.waiting, desk.postponed:
+        for names in desk.active, desk.waiting, desk.postponed, desk.scheduled:
             for name in [each for each in names if each not in desk.holdings]:
                 del names[name]
         for name in sorted(before.holdings.keys() - desk.holdings.keys()):
@@ -142,6 +142,6 @@ def _adapt_strategy(desk: Desk, old: Book) -> None:
     if strategy_of(old) != strategy_of(desk.book):
         desk.answers = Answers(saw=desk.seq - 1)
         for holding in desk.listed:
-            authors.withdraw_entries(holding)
+            authors.withdraw_entries(desk, holding)
         if strategy.SILENT in desk.breakers.constraints:
             board.reset(desk, strategy.SILENT, None, "operator")

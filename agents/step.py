@@ -183,6 +183,8 @@ def judge_book(desk: Desk) -> None:
 def advance(desk: Desk, holding: Holding) -> None:
     """Let time, prices and the vote act on an instrument's constraints and on its goal."""
     holding.quiet_from, holding.quiet_to, holding.wake_bar = -inf, inf, NEVER
+    if desk.scheduled:
+        authors.follow_schedule(desk, holding)
     constrain(desk, holding)
     progress.pass_time(desk, holding)
     if holding.trade and holding.trade.rolled:

@@ -16,13 +16,16 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import BAR, QUOTE, Frame
+from quorum.agents.common.frame import BAR, QUOTE, Frame, in_whole_moments
+from quorum.agents.common.periods import DAY_S
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.risk.decisions import awaits_exits
 from quorum.agents.skipping import horizon, skip, skip_bars
 from quorum.agents.step import see, step, stopped
 from quorum.archive.reader.event_reader import RANKS
 from quorum.replay.bar_runs import BarRuns, has_runs
+from quorum.replay.exchange.matching import opening_ns
 from quorum.replay.exchange.overnight_costs import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Strategy
 from quorum.schemas.base import Event
@@ -126,7 +129,7 @@ class Engine:
         self._inputs = iter(inputs)
         if not self.inputs_pulled:
             self._pull()
-        for frame in frames:
+        for frame in in_whole_moments(frames) if len(self.desk.listed) > 1 else frames:
             self.desk.series = frame.series
             self._start(frame.observed_at.item(0))
             self._run_frame(frame)
@@ -206,6 +209,8 @@ class Engine:
                 self._answer(desk.now)
             if observed_at >= self._due or observed_at > desk.due:
                 exchange.absorb(frame, lo, lo := i)
+                if kind == BAR and occurred_at == observed_at > desk.now and self._may_need_open():
+                    self._open_bars(frame, i)
                 self._run_until(observed_at, self._market_rank)
             if self.stop:
                 hi = i
@@ -225,6 +230,28 @@ class Engine:
             except Exception as error:
                 raise stopped(frame.event(i, desk.book.name, desk.seq), error) from error
         exchange.absorb(frame, lo, hi)
+
+    def _may_need_open(self) -> bool:
+        desk = self.desk
+        if len(desk.listed) > 1:
+            return not desk.began_at and bool(desk.changed or desk.waiting or desk.scheduled or desk.has_voters)
+        return bool(desk.scheduled) and desk.bar_s >= DAY_S and not desk.began_at
+
+    def _open_bars(self, frame: Frame, lo: int) -> None:
+        """Report the fills at the open of the next bars when they occur, if the desk has something to do after them.
+
+        Otherwise it learns of them only as the bars close. A fully invested book would then sell on one day, and buy on
+        the next.
+        """
+        desk, (_, k, start, end, _, values, _, _) = self.desk, frame.row(lo)
+        calendar = desk.listed[k].calendar
+        opens_at, closes_at = calendar.span_of_bar(start, end, int(values[5])) if calendar else (start, end)
+        if (until := opens_at + opening_ns(opens_at, closes_at) // 2) <= opens_at:
+            return
+        self._run_until(until, PAUSE_RANK)
+        if desk.scheduled or awaits_exits(desk):
+            for row in range(lo, frame.observed_at.searchsorted(end, "right")):
+                self._push(self.exchange.on_open(frame, row, desk.now, until))
 
     def _watch(self, k: int) -> tuple[int, float, float]:
         buy_below, sell_below, buy_above, sell_above = self.exchange.watch.bounds[k].tolist()

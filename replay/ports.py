@@ -71,6 +71,9 @@ class Exchange(Protocol):
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the resulting order events."""
 
+    def on_open(self, frame: Frame, row: int, now: int, until: int) -> list[Event]:
+        """Return the fills of market orders at the open of a coming bar, if that lies before `until`."""
+
     def on_funding(self, rate: FundingSettled) -> list[Event]:
         """Return the payment that a funding rate causes, if any."""
 

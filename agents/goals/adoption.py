@@ -26,12 +26,16 @@ def contradiction(legs: tuple[Leg, ...]) -> str:
     for leg in legs:
         if (leg.reduces and not leg.limit) or (leg.trigger and (leg.reduces or not leg.size)):
             return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
+        if leg.at and any(each.limit or each.trigger for each in legs):
+            return f'`at="{leg.at}"` beside a `limit` or a `trigger`; an auction trades at the market'
         if leg.levels and (problem := _wrong_levels(leg.levels, leg.size)):
             return problem
     return _wrong_together(legs) if len(legs) > 1 else ""
 
 
 def _wrong_together(legs: tuple[Leg, ...]) -> str:
+    if any(leg.at for leg in legs):
+        return "two positions for one time; give each its own `at`" if len({x.at for x in legs}) < len(legs) else ""
     now, sizes = [leg for leg in legs if not (leg.limit or leg.trigger)], [leg.size for leg in legs]
     if len(now) > 1:
         return "two positions to hold now; give all but one a `limit` or a `trigger`"
@@ -70,6 +74,7 @@ def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, auth
     """Make a target the goal, and size it on this equity."""
     target, resting = stated.target, []
     old = _begin_goal(holding, Goal(target, stated.cause, stated.unit, _side_of(holding, target.legs), author=author))
+    holding.goal.timing = stated.timing
     for leg in target.legs:
         if leg.limit or leg.trigger:
             resting.append(leg)

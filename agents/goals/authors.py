@@ -14,7 +14,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import votes
+from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.adoption import adopt, contradiction, with_levels_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
@@ -66,6 +66,8 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
     for leg in target.legs:
         if unit == "weight" and (leg.limit or leg.trigger):
             return f"the weight of {name} has a price; weights trade at the market"
+        if leg.at and desk.book.execution.rests:
+            return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
         if not abs(leg.size) <= (most := 1 if unit == "fraction" else MAX_WEIGHT):
             return f"{name} has the size {leg.size:g}; a {unit} is from -{most} to {most}"
     return ""
@@ -92,11 +94,15 @@ def _state_late(desk: Desk, holding: Holding, stated: Statement, equity: Decimal
     def careful(leg: Leg) -> Leg:
         stop = leg.levels.stop if leg.levels else None
         is_nearer = stop and trade and tightest(trade.side, trade.stop, exact(stop)) != trade.stop
-        return replace(leg, levels=Levels(stop=stop) if is_nearer else None)
+        return replace(leg, at=None, levels=Levels(stop=stop) if is_nearer else None)
 
-    stated.target = replace(stated.target, legs=tuple(map(careful, stated.target.legs)))
-    state(desk, holding, stated, equity)
-    withdraw_entries(holding)
+    legs = stated.target.legs
+    if any(leg.at for leg in legs):  # their auctions have passed
+        legs = (min(legs, key=lambda leg: abs(leg.size)),)
+    stated.target = replace(stated.target, legs=tuple(map(careful, legs)))
+    desk.scheduled.pop(holding.lead.name, None)
+    _follow(desk, holding, stated, equity)
+    withdraw_entries(desk, holding)
     desk.alert("warning", f"{holding.name}: a target is over two bars old, and can only reduce", holding.name)
 
 
@@ -119,6 +125,18 @@ def without_side(target: Target, side: int) -> Target:
 
 
 def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
+    """Take the strategy's new target: at once, or at the auctions that it is meant for."""
+    if now := auctions.schedule(desk, holding, stated):
+        _follow(desk, holding, now, equity)
+
+
+def follow_schedule(desk: Desk, holding: Holding) -> None:
+    """Take the targets whose auction is near. One that an outage has missed is traded at the market."""
+    while due := auctions.take_due(desk, holding):
+        _follow(desk, holding.trading, due, max(desk.equity(), ZERO))
+
+
+def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
     """Remember the strategy's target, announce it if it is on another side, and follow it unless it is overruled."""
     signal, name = holding.lead.signal, holding.lead.name
     size = next((leg.size for leg in stated.target.legs if not leg.reduces), None)
@@ -136,8 +154,10 @@ def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> N
         stated.target = with_levels_of(before.target, stated.target)
 
 
-def withdraw_entries(holding: Holding) -> None:
+def withdraw_entries(desk: Desk, holding: Holding) -> None:
     """Let the strategy's last target keep what it has, and open nothing more."""
+    for side in 1, -1:
+        auctions.drop_side(desk, holding, side)
     if holding.goal.author == "strategy":
         drop_entries(holding)
     if stated := holding.lead.signal.stated:
@@ -236,5 +256,5 @@ def expire_weights(desk: Desk) -> None:
     """Drop the increases that are left of the voters' weights."""
     desk.answers.votes_end_at = NEVER
     for holding in desk.listed:
-        withdraw_entries(holding)
+        withdraw_entries(desk, holding)
     desk.touch_all()

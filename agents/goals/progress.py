@@ -10,6 +10,7 @@ from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import auctions
 from quorum.agents.goals.adoption import size_trims, state_levels
 from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
@@ -55,6 +56,7 @@ def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
     """Record that the book no longer follows the strategy's target on one side."""
     holding.ending, name = Ending(desk.seq, side, why, desk.now), holding.lead.name
     stated, goal = holding.lead.signal.stated, holding.goal
+    auctions.drop_side(desk, holding, side)
     if stated and (goal.adds or goal.side == -side != 0):
         stated.side = -side
     elif stated and not stated.is_spent:

@@ -24,9 +24,10 @@ def split_trigger(trigger: Trigger | None, split: ActionApplied) -> Trigger | No
     return trigger and Trigger(new_level(trigger.price, split), new_level(trigger.distance, split), trigger.percent)
 
 
-def split_goal(holding: Holding, split: ActionApplied) -> None:
+def split_goal(desk: Desk, holding: Holding, split: ActionApplied) -> None:
     """Restate a goal in new shares."""
     _restate(
+        desk,
         holding,
         lambda price: plain(to_tick(per_new_share(price, split), split.tick_size)),
         lambda quantity: new_lots(quantity, split, opens=True),
@@ -79,12 +80,16 @@ def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
     new.signal.stated, old.signal.stated, old.goal, old.trade = old.signal.stated, None, Goal(), None
     tick, spread = new.instrument.at(desk.now).tick_size, exact(float(f"{spread_of(old, new):.10g}"))
     ratio = old.instrument.multiplier / new.instrument.multiplier
-    _restate(new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio))
+    if old.name in desk.scheduled:
+        desk.scheduled[new.name] = desk.scheduled.pop(old.name)
+    _restate(
+        desk, new, lambda price: plain(to_tick(price + spread, tick)), lambda units: whole_lots(new, units * ratio)
+    )
     for leg in goal.adds:
         leg.is_firm = False
 
 
-def _restate(holding: Holding, price: Restate, quantity: Restate) -> None:
+def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) -> None:
     def moved(old: float | None) -> float | None:
         return old and float(price(exact(old)))
 
@@ -97,7 +102,7 @@ def _restate(holding: Holding, price: Restate, quantity: Restate) -> None:
 
     goal, trade = holding.goal, holding.trade
     goal.target = goal.target and target(goal.target)  # so that it is recognized when it is stated again
-    if stated := holding.signal.stated:
+    for stated in filter(None, (holding.signal.stated, *desk.scheduled.get(holding.name, ()))):
         stated.target = target(stated.target)
     goal.most, goal.sized_at = quantity(goal.most), 0
     goal.levels, goal.new_levels = levels(goal.levels), levels(goal.new_levels)

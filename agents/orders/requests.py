@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from quorum.agents.common.money import distance_on_tick, level_on_tick
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import auctions
 from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
-from quorum.schemas.events.execution import CancelRequested, ExitKind, OrderRequested, OrderRole
+from quorum.schemas.events.execution import Auction, CancelRequested, ExitKind, OrderRequested, OrderRole
 
 
 def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApproved) -> None:
@@ -26,7 +27,8 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         limit_price=limit,
         trigger_price=approval.trigger_price,
         max_notional=approval.max_notional,
-        place_from=_next_open(desk, holding),
+        place_from=auctions.place_from(desk, holding),
+        auction=_auction(desk, holding),
         on_news=_may_know_more(desk, holding),
         place_by=approval.place_by,
         expires_at=approval.expires_at,
@@ -71,7 +73,8 @@ def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApprov
         approval=approval.id,
         limit_price=terms.limit,
         reduce_only=True,
-        place_from=_next_open(desk, holding),
+        place_from=auctions.place_from(desk, holding),
+        auction=_auction(desk, holding),
         on_news=_may_know_more(desk, holding),
         exit_kind=approval.exit_kind,
     )
@@ -132,10 +135,9 @@ def cancel_entries(desk: Desk, holding: Holding, reason: str) -> None:
             cancel(desk, holding, order, reason)
 
 
-def _next_open(desk: Desk, holding: Holding) -> int:
-    """Return when an instrument's market opens; 0 if it is open."""
-    opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
-    return opens_at if opens_at > desk.now else 0
+def _auction(desk: Desk, holding: Holding) -> Auction | None:
+    timing = auctions.timing_of(desk, holding)
+    return timing.auction if timing else None
 
 
 def _may_know_more(desk: Desk, holding: Holding) -> bool:

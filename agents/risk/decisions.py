@@ -12,7 +12,7 @@ from quorum.agents.common.rejections import EXIT_BARS, Denial, When, proposed_ag
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import styles, votes
+from quorum.agents.goals import auctions, styles, votes
 from quorum.agents.goals.progress import drop_leg, is_tried_once
 from quorum.agents.memory import trades
 from quorum.agents.risk.checks import collar_price, failures
@@ -157,10 +157,11 @@ def approve_entry(
     proposal, terms, now = propose(desk, holding, entry), entry.terms, desk.now
     stop, profit = entry.stop or _NO_LEVEL, entry.take_profit or _NO_LEVEL
     collar, closes_at, expires_at = collar_price(desk, holding, terms), flat_span(desk, holding)[0], NEVER
+    sent_at = auctions.place_from(desk, holding) or now
     if holding.entry_hours:
         closes_at = min(closes_at, holding.entry_hours.closes_at(now))
     if collar and not (terms.limit or terms.trigger):
-        expires_at = holding.clock.after(now, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
+        expires_at = holding.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
     if desk.book.execution.rests and entry.leg is holding.goal.now:
         schedule = styles.note_order(desk, holding, entry, quantity, max_notional)
         max_notional = min(max_notional, schedule.max_notional)
@@ -198,8 +199,7 @@ def approve_entry(
         collar_price=collar,
         adds_to=plain(holding.reach(terms.side)) or None,
         max_notional=plain(max_notional.quantize(COST_STEP)),
-        place_by=(holding.calendar.opens_at(now) if holding.calendar else now)
-        + desk.limits.max_order_delay_s * NS_PER_S,
+        place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
         expires_at=expires_at if expires_at < LATEST_NS else 0,
     )
     if desk.keeps_trades:
@@ -259,3 +259,8 @@ def log_rejection(desk: Desk, holding: Holding, proposal: str, denial: Denial, r
 def patience_ends(desk: Desk, holding: Holding, since: int) -> int:
     """Return when an entry stops waiting for the exits of others, and takes the room that there is."""
     return holding.clock.after(since, EXIT_BARS * desk.bar_s * NS_PER_S)
+
+
+def awaits_exits(desk: Desk) -> bool:
+    """Return whether an entry waits for the room that the exits of other instruments make."""
+    return any(wait.for_exits_since for name in desk.waiting if (wait := desk.holdings[name].wait))

@@ -75,6 +75,8 @@ class Terms(NamedTuple):
     trail_pct: float | None = None
     """Distance at which the stop follows the price, in percent."""
     reason: str = ""
+    at: Literal["open", "close"] | None = None
+    """Trade at the next open or close of the trading day, and not at once."""
 
 
 class Want(Terms):

@@ -21,7 +21,7 @@ from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import BreakerAction, Clamp, ConsensusReached, Route
-from quorum.schemas.events.execution import ExitKind, OrderRole
+from quorum.schemas.events.execution import Auction, ExitKind, OrderRole
 from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
 
 # Written by `ingestion`
@@ -203,6 +203,14 @@ class Answers(Struct):
     """If the voters give the weights: when their last ones expire."""
 
 
+class Timing(Struct, frozen=True, gc=False):
+    """The auction in which a target is to be traded."""
+
+    auction: Auction
+    at: int
+    """When a venue without auctions gets its orders. A later order is an ordinary one."""
+
+
 class Statement(Struct):
     """A target as it was stated, with what it takes to size it."""
 
@@ -217,6 +225,7 @@ class Statement(Struct):
     """Whether the desk has given that side up since."""
     vote: str = ""
     """Id of the vote on weights that it comes from."""
+    timing: Timing | None = None
 
 
 class Signal(Struct):
@@ -313,6 +322,7 @@ class Goal(Struct):
     author: Author = "strategy"
     lapses_at: int = NEVER
     """When its entries are dropped, if they have not filled."""
+    timing: Timing | None = None
 
     @property
     def request(self) -> str:

@@ -62,6 +62,10 @@ def check_code(book: Book) -> None:
 
 def check_live_code(book: Book) -> None:
     """Like `check_code`, but also load a model, and raise BookError unless the book can run live."""
+    if book.execution.at == "same_close":
+        raise BookError(
+            f"{book.name} cannot trade live at a close that has passed; set execution.at to `now` or `close`"
+        )
     if book.documents:
         from quorum.connectors.documents import library_of  # noqa: PLC0415 - most books have none
 

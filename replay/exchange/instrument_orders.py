@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from decimal import Decimal
+from math import inf
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -77,6 +78,8 @@ class Listing:
             self.held.taken = {}  # under earlier settings, depth may have counted
         self._traded: dict[Side, Decimal] = {}
         """Quantities that the book has bought and sold on the current row, if the venue caps them."""
+        self._opened_at = 0
+        """Start of the last bar whose open was traded ahead of its rest."""
         self.bounds: Prices = UNBOUNDED
         """Its row of the exchange's `watch.bounds`."""
         self.due = NEVER
@@ -116,6 +119,8 @@ class Listing:
             request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
         )
         state.accepted += 1
+        if request.auction:  # on bars, one for the close then arrives in the day's last bar, and meets its close
+            order.active_at = max(active_at, request.place_from)
         if request.replaces and (old := held.orders.get(request.replaces)):  # the book cannot know that it was hit
             order.triggered, order.has_waited = old.triggered, old.has_waited
         order.informed_at = request.observed_at if request.on_news else self._clearing.tape.priced_at()
@@ -170,7 +175,8 @@ class Listing:
     def pass_row(self, moment: Moment) -> list[Event]:
         """Return what a row does to the orders and to the position. Each order trades once at most, or once a level."""
         events: list[Event] = []
-        opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
+        opening = Leg("open", moment.values[0], moment.values[0])
+        self._traded = self._traded if moment.starts_at == self._opened_at else {}
         met, arriving, ended = self._meeting(moment, opening, events)
         waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
@@ -190,6 +196,28 @@ class Listing:
             if order.request.id in self.held.orders:
                 self._note_withdrawn(order, moment.starts_at, moment.occurred_at)
                 events.append(self.expire(order, moment.observed_at))
+        return events
+
+    def pass_open(self, bar: Moment) -> list[Event]:
+        """Return what a bar's open does to the market orders. `pass_row` follows when the bar has closed."""
+        events, self._traded, self._opened_at = list[Event](), {}, bar.starts_at
+        orders = [
+            each
+            for each in self.held.orders.values()
+            if each.request.order_type == "market" and meets_open(each, bar.starts_at, bar.occurred_at)
+            if _is_active(each, bar, from_open=True)
+        ]
+        self._open(orders, bar, Leg("open", bar.values[0], bar.values[0]), events)
+        return events
+
+    def fill_at_last_close(self, order: Working) -> list[Event]:
+        """Fill a market order at the close of a bar that has only just ended, whatever its volume."""
+        seen, at, events = self._clearing.tape.read_one(self.index), order.active_at, list[Event]()
+        if seen.source == BAR and order.request.observed_at - seen.last_at < opening_ns(seen.last_at, seen.next_at):
+            values, self._traded = [*seen.last_bar, seen.last_price, inf, float(seen.next_at - seen.last_at)], {}
+            bar = Moment(BAR, values, at, at, at, at, is_coarse=False, may_gap=False)
+            hit = Hit(seen.last_price, "close")
+            self._trade(order, hit, bar, (at, at + self._latency_ns), order.open, events)
         return events
 
     def end_on_time(self, order: Working) -> list[Event]:

@@ -12,6 +12,7 @@ from heapq import heappop, heappush
 from math import fsum
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.margin import Holding
@@ -203,6 +204,11 @@ class SimulatedExchange:
             cause=order.id,
             order=order.id,
         )
+        if self._book.execution.at == "same_close" and order.order_type == "market" and not order.auction:
+            fills = listing.fill_at_last_close(listing.held.orders[order.id])
+            self._review()
+            self._refresh(listing)
+            return [accepted, *fills]
         return [accepted]
 
     def _refusal(self, order: OrderRequested, listing: Listing | None) -> str:
@@ -279,19 +285,36 @@ class SimulatedExchange:
         self._review()
         return events
 
+    def on_open(self, frame: Frame, row: int, now: int, until: int) -> list[Event]:
+        """Return the fills of market orders at the open of a coming bar, if that lies before `until`.
+
+        They are known at that open, or `now` if that is later. The row must still be passed in its turn.
+        """
+        listing = self._listings[index := frame.instrument.item(row)]
+        if not listing.held.orders or listing.held.pending_bar or frame.kind.item(row) != BAR:
+            return []
+        bar = moment_of(frame, row, self._tape.read_one(index), listing.calendar)
+        if bar is None or bar.starts_at > until or 0 < self._clearing.costs[index].expires_at <= bar.occurred_at:
+            return []
+        events = self._pass(listing, replace(bar, observed_at=max(now, bar.starts_at)), Listing.pass_open)
+        self._review()
+        return events
+
     def _judge(self, now: int) -> list[Event]:
         events = self._cross.judge(now, self._pass)
         self._review()
         return events
 
-    def _pass(self, listing: Listing, moment: Moment) -> list[Event]:
-        """Return the fills and cancels of a row, with their payments."""
+    def _pass(
+        self, listing: Listing, moment: Moment, part: Callable[[Listing, Moment], list[Event]] = Listing.pass_row
+    ) -> list[Event]:
+        """Return the fills and cancels of a row or of a `part` of it, with their payments."""
         if (instrument := self._book.instruments[listing.index]).volume != "units":
             moment = in_units(instrument, moment)
         if listing.held.taken and moment.kind == QUOTE:
             release(listing.held, moment)
         before, cost = listing.held.quantity, listing.held.cost
-        events = listing.pass_row(moment)
+        events = part(listing, moment)
         if listing.held.withdrawn:
             listing.count_avoided(moment)
         if events and self._carry.is_on:

@@ -46,6 +46,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _weight_vote_contradictions(book) if book.votes_on_weights else ()
     yield from _exit_contradictions(book)
     yield from _cost_contradictions(book)
+    yield from _timing_contradictions(book)
     yield from _routing_contradictions(book)
     yield from _lesson_contradictions(book)
     yield from _currency_contradictions(book)
@@ -189,6 +190,15 @@ def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             )
         if fees.maker_bps + fees.taker_bps < 0:
             yield f"venue.fees.{name}.maker_bps", "the maker rebate is larger than the taker fee"
+
+
+def _timing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    at, strategy = book.execution.at, book.strategy
+    if at != "now" and book.execution.rests:
+        yield "execution.at", f"an entry cannot both trade at the {at} and rest; remove this, or execution.style"
+    votes_lead = book.asked and not book.votes_on_weights and (strategy.rule == "none" or strategy.mode == "override")
+    if at in ("open", "close") and votes_lead:
+        yield "execution.at", "a vote that decides on its own trades at once; remove this, or let it confirm a rule"
 
 
 def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:

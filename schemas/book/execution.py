@@ -10,8 +10,12 @@ Style = Literal["market", "limit", "post_only"]
 
 
 class ExecutionSettings(Section, frozen=True, kw_only=True):
-    """How an entry at the market is sent. Exits, stops and take-profits are not affected."""
+    """When a strategy's trades at the market are made, and how its entries are sent. Stops are not affected."""
 
+    at: Literal["now", "open", "close", "same_close"] = "now"
+    """When a new position or weight is traded, unless the strategy says so itself. `now` is the next price, which on
+    bars is the next bar's open. `open` and `close` are the trading day's next auctions. `same_close` is the very close
+    that gave the signal: that is optimistic, and only a backtest can do it."""
     style: Style = "market"
     """Kind of order that enters a position. `post_only` is a limit order that never takes liquidity."""
     steps: Annotated[int, within(1, 50)] = 5

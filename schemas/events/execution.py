@@ -30,6 +30,7 @@ from quorum.schemas.fields import (
 Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
+Auction = Literal["open", "close"]
 ExitKind = Literal[
     "trailing_stop",
     "break_even_stop",
@@ -107,6 +108,10 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Set on orders that the rule or the book's `exits` call for. The entry of such a stop or target has filled."""
     on_news: bool = False
     """Set if news, a person or another program may have caused the order. It may know more than the last price."""
+    auction: Auction | None = None
+    """Set on an entry or an exit that is meant for the coming opening or closing auction, about 15 minutes before it.
+    If the venue has such orders, send one at once. Otherwise hold it until `place_from` like any other: that is the
+    open, or 30 s before the close."""
 
     @property
     def purpose(self) -> str:

@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 from msgspec.structs import force_setattr
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.events.execution import Side
+from quorum.schemas.events.execution import Auction, Side
 from quorum.schemas.fields import FEW, PER_INSTRUMENT, Count, Name, Note, Percentage, Price, PriceOrZero, TimeOrZero
 
 Unit = Literal["fraction", "weight"]
@@ -55,6 +55,13 @@ class Leg(Record, frozen=True, kw_only=True):
     """Whether a leg with a limit is an exit. Otherwise "half at 110" would buy if less than half is held."""
     levels: Levels | None = None
     """They apply to the whole position once the leg is reached."""
+    at: Auction | None = None
+    """For a leg without a price: it trades at the next open or close of the trading day, and not at once."""
+
+    @property
+    def waits(self) -> bool:
+        """Whether it waits for a price or for an auction."""
+        return bool(self.limit or self.trigger or self.at)
 
 
 class Target(Record, frozen=True, kw_only=True):
@@ -62,7 +69,7 @@ class Target(Record, frozen=True, kw_only=True):
 
     instrument: Name
     legs: Annotated[tuple[Leg, ...], FEW]
-    """At most one has no price. Without such a leg, the present position is kept."""
+    """At most one waits for neither a price nor an auction. Without such a leg, the present position is kept."""
     until: TimeOrZero = 0
     """When the position is closed; 0 sets no time limit."""
     reason: Note = ""

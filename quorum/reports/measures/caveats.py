@@ -108,6 +108,11 @@ def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
 
 def _of_execution(book: Book) -> Iterator[str]:
     """Yield what the simulation of the book's execution style assumes."""
+    if book.execution.at == "same_close":
+        yield (
+            "This result is optimistic: market orders were filled at the very close that gave their signal, whatever"
+            " its volume. Nobody can trade there; remove execution.at to trade at the next open."
+        )
     if book.execution.rests:
         yield (
             "Limit entries were last in the queue: without depth, they filled only when the price went through them."

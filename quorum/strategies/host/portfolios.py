@@ -157,8 +157,10 @@ class Portfolio:
         if 100 * (gross := fsum(abs(want.position) for want in wants.values())) > most * ROUNDING:
             raise AnswerError(f"the weights add up to {_beyond(gross, 'max_exposure_pct', most)}")
         targets, before, self.schedule.last = [], self.schedule.last, {}
+        auctions = {want.at for want in wants.values()}
+        left_out = Want(0.0, at=auctions.pop() if len(auctions) == 1 else None)  # it is sold when the others trade
         for holding in self._order:
-            want = wants.get(holding) or Want(0.0)
+            want = wants.get(holding) or left_out
             if want.position:
                 self.schedule.last[symbols[holding.index]] = want.position
             if want.position or holding.goal.side or symbols[holding.index] in before:  # live, the desk may lag

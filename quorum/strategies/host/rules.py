@@ -15,6 +15,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import NOT_SHORTABLE
 from quorum.agents.desk import Holding
 from quorum.agents.goals.adoption import SAME, contradiction
+from quorum.agents.goals.auctions import size_of
 from quorum.agents.series.define import Bar, Definition, Function, Want
 from quorum.agents.series.graph import ALL, Input, is_record
 from quorum.agents.series.score import in_words
@@ -138,6 +139,7 @@ class Rule:
         holding, ending = self._holding, self._holding.ending
         if ending != memory.ending:
             sides = {leg.side for leg in holding.goal.adds} | {holding.goal.side}
+            sides |= {sign(size_of(each)) for each in self._desk.scheduled.get(holding.lead.name, ())}
             ended = self._side_before_manual_trade() if ending.why == "manual" else ending.side
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
@@ -199,7 +201,9 @@ class Rule:
         for want in wants:
             if not want.trigger and want.position * held <= 0.0 and (want.position or not want.limit):
                 held = 0.0  # it is being closed
-        if not held:
+        if any(want.at for want in wants):
+            last = wants[-1].position
+        elif not held:
             last = next((each.want.position for each in self.memory.standing if not each.reduces), 0.0)
         else:
             last = wants[0].position if len(wants) == 1 and wants[0].position * held > 0.0 else held
@@ -243,14 +247,14 @@ class Rule:
         if memory.locked and not wants:
             return None
         if not self._holding.is_shortable and any(want.position < 0.0 for want in wants):
-            wants, note = [want for want in wants if want.position > 0.0] or [Want(0.0)], NOT_SHORTABLE
+            wants, note = _long_only(wants), NOT_SHORTABLE
         rests = any(want.limit or want.trigger for want in wants)
         is_same = wants == [each.want for each in memory.standing] and not (rests and memory.has_traded)
         memory.standing = (
             self._oriented(wants, price or self._holding.market.price) if rests else [*map(Standing, wants)]
         )
         memory.may_lapse, memory.has_traded = rests and any(each.bars_left for each in memory.standing), False
-        if is_same and not memory.must_state:
+        if is_same and not memory.must_state and not (len(wants) > 1 and self._has_had_auctions(now)):
             return None
         side_before = sign(memory.last)
         self._set_last()
@@ -261,6 +265,11 @@ class Rule:
             until = self._holding.clock.after(now, ceil(minutes * NS_PER_MIN)) if minutes else 0
             memory.minutes, memory.until = minutes, min(until, LATEST_NS - 1)
         return self._target(as_name(wants[0].reason) if wants and wants[0].reason else note)
+
+    def _has_had_auctions(self, now: int) -> bool:
+        """Return whether the last answer's auctions are over. If it is repeated, it is meant for the next ones."""
+        timing = self._holding.goal.timing
+        return timing is not None and now > timing.at and self._holding.lead.name not in self._desk.scheduled
 
     def _unlocked(self, wants: list[Want]) -> list[Want]:
         """Return what the lock leaves of an answer. One without the locked side lifts the lock."""
@@ -304,3 +313,10 @@ class Rule:
         return Target(
             instrument=self._holding.lead.name, legs=legs, until=self.memory.until, reason=reason[:MAX_NOTE_CHARS]
         )
+
+
+def _long_only(wants: list[Want]) -> list[Want]:
+    """Return an answer with FLAT in place of its short positions."""
+    if any(want.at for want in wants):
+        return [want if want.position >= 0.0 else Want(0.0, at=want.at) for want in wants]
+    return [want for want in wants if want.position > 0.0] or [Want(0.0)]

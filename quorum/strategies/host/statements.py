@@ -86,7 +86,7 @@ class Statements(Struct):
 
 
 def _trades_now(target: Target) -> bool:
-    return any(not (leg.limit or leg.trigger) for leg in target.legs)
+    return any(not leg.waits for leg in target.legs)
 
 
 def _unless_ended(desk: Desk, seq: int, target: Target) -> Target:

@@ -38,7 +38,7 @@ def checked(answer: Any) -> Want:
     if type(answer) is float:
         return Want._make((answer, *_NO_TERMS))
     fields: tuple[Any, ...] = answer if type(answer) is Want else Want(answer)
-    position, *terms, reason = fields
+    position, *terms, reason, at = fields
     if not (isinstance(position, float | Real | np.bool_) and isinstance(reason, str)):
         raise AnswerError(
             f"the strategy returned a {type(position).__name__} that is not a position; return LONG, SHORT, FLAT, a"
@@ -52,13 +52,15 @@ def checked(answer: Any) -> Want:
             ):
                 raise AnswerError(f"the strategy returned {term} as its {name}, which must be {words}")
             terms[n] = float(term)
-    want = Want._make((float(position), *terms, reason))
+    want = Want._make((float(position), *terms, reason, at))
     if problem := _contradiction(want):
         raise AnswerError(f"the strategy returned {problem}")
     return want
 
 
 def _contradiction(want: Want) -> str:
+    if want.at not in (None, "open", "close"):
+        return f'at={want.at!r}; write at="open" or at="close"'
     if (want.stop and want.stop_pct) or (want.take_profit and want.take_profit_pct):
         return "a level both as a price and in percent; give one of them"
     if want.trigger and not want.position:
@@ -85,4 +87,11 @@ def leg_of(want: Want, shares: float, *, reduces: bool = False) -> Leg:
             take_profit_pct=want.take_profit_pct,
             trail_pct=want.trail_pct and max(want.trail_pct, 0.0),
         )
-    return Leg(size=want.position, limit=price(want.limit), trigger=price(want.trigger), reduces=reduces, levels=levels)
+    return Leg(
+        size=want.position,
+        limit=price(want.limit),
+        trigger=price(want.trigger),
+        reduces=reduces,
+        levels=levels,
+        at=want.at,
+    )

@@ -1,0 +1,101 @@
+"""Holds back a target that is meant for the open or the close, until shortly before that auction.
+
+It then becomes the goal like any other, so it is sized and checked at the latest prices. Until then the position keeps
+its stops, and a newer target replaces it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from quorum.agents.common.bars import grace_ns
+from quorum.agents.common.periods import always_open
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Statement, Timing
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.events.execution import Auction
+
+LEAD_NS = 15 * NS_PER_MIN
+"""How long before an auction its orders are placed. The NYSE takes those for the close until ten minutes before it."""
+LAST_CALL_NS = 30 * NS_PER_S
+"""How long before the close a venue without auctions gets them."""
+
+
+def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | None:
+    """Set the legs of a new target aside that wait for an auction. Return what is to be followed at once, if any."""
+    legs, usual, before = stated.target.legs, desk.book.execution.at, holding.lead.signal.stated
+    desk.scheduled.pop(holding.lead.name, None)
+    if usual in ("open", "close") and len(legs) == 1 and not legs[0].waits:
+        legs = (replace(legs[0], at=usual),)
+    timed = [(_next(desk, holding, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
+    if not timed:
+        return stated
+    later = [
+        replace(stated, target=replace(stated.target, legs=(leg,)), timing=timing)
+        for timing, leg in sorted(timed, key=lambda each: each[0].at)
+    ]
+    if len(legs) == 1 and before and _changes_only_levels(before, stated):  # a nearer stop must not wait
+        return replace(later[0], timing=before.timing)
+    _set(desk, holding, later)
+    desk.touch(holding)
+    rest = tuple(leg for leg in legs if not leg.at)
+    has_resting_legs = holding.goal.adds or holding.goal.trims
+    return replace(stated, target=replace(stated.target, legs=rest)) if rest or has_resting_legs else None
+
+
+def _changes_only_levels(before: Statement, stated: Statement) -> bool:
+    is_same = [(leg.size, leg.waits) for leg in before.target.legs] == [(size_of(stated), False)]
+    return is_same and not before.is_spent and stated.unit == before.unit == "fraction"
+
+
+def _next(desk: Desk, holding: Holding, auction: Auction) -> Timing:
+    """Return the next auction of a kind. Where a day opens as the last one closes, a late bar still gets that open."""
+    calendar = holding.calendar or always_open()
+    if auction == "close":
+        return Timing(auction, calendar.next_close(desk.now + LAST_CALL_NS - 1) - LAST_CALL_NS)
+    return Timing(auction, calendar.day_opens.item(calendar.day_opens.searchsorted(desk.now - grace_ns(desk.bar_s))))
+
+
+def take_due(desk: Desk, holding: Holding) -> Statement | None:
+    """Return the next scheduled target if its time has come. Otherwise ask for a clock tick at that time."""
+    for first in desk.scheduled.get(holding.lead.name, ())[:1]:
+        if first.timing and desk.now < first.timing.at - LEAD_NS:
+            desk.wake(first.timing.at - LEAD_NS, holding)
+        else:
+            _set(desk, holding, desk.scheduled[holding.lead.name][1:])
+            return first
+    return None
+
+
+def drop_side(desk: Desk, holding: Holding, side: int) -> None:
+    """Forget the scheduled targets on one side, so that none opens a position again that has ended since."""
+    _set(desk, holding, (each for each in desk.scheduled.get(holding.lead.name, ()) if size_of(each) * side <= 0.0))
+
+
+def size_of(scheduled: Statement) -> float:
+    """Return the signed size of a scheduled target, which has one leg."""
+    return scheduled.target.legs[0].size
+
+
+def _set(desk: Desk, holding: Holding, scheduled: Iterable[Statement]) -> None:
+    desk.scheduled[holding.lead.name] = left = list(scheduled)
+    if not left:
+        del desk.scheduled[holding.lead.name]
+
+
+def timing_of(desk: Desk, holding: Holding) -> Timing | None:
+    """Return the auction that an order for the goal can still reach. A forced exit waits for none."""
+    timing, trade = holding.goal.timing, holding.trade
+    if timing is None or desk.now > timing.at or (trade and trade.ended_by) or desk.constrained(holding, "close"):
+        return None
+    return timing
+
+
+def place_from(desk: Desk, holding: Holding) -> int:
+    """Return from when an entry or an exit may be sent as an ordinary order; 0 if it may now."""
+    if timing := holding.goal.timing and timing_of(desk, holding):
+        return timing.at
+    opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
+    return opens_at if opens_at > desk.now and desk.book.execution.at != "same_close" else 0

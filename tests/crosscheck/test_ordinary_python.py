@@ -1,7 +1,8 @@
-"""Strategies that call TA-Lib, scikit-learn and an optimizer trade as in a plain loop."""
+"""Strategies that call TA-Lib, scikit-learn and an optimizer trade as in a plain loop, and on paper."""
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -12,9 +13,13 @@ import pytest
 
 from quorum import Bar, history, portfolio, rule
 from quorum.replay.rule_check import check_rule
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.code import Code
+from quorum.schemas.events.execution import OrderFilled
+from quorum.strategies.host.loading import load_file, rule_in
 from tests.core.runs import daily_book, days, replayed
 from tests.crosscheck.conftest import MISSING_PEER
+from tests.embedded.killed import fills_across_kills
 from tests.simulation.hostile import frame_of
 
 pd, talib, linear_model, optimize = (
@@ -93,3 +98,37 @@ def test_the_documented_refit_keeps_its_model_across_restarts() -> None:
     found = dict(check_rule(daily_book(strategy={"rule": code}), code, frame_of(market("A"), ("A/USD@x",)), []))
     assert "restarts" in found
     assert "note" not in found, "it has never wanted a position"
+
+
+IMPORTS = "from typing import Any\nimport numpy as np, pandas as pd\nfrom quorum import history, portfolio, rule\n"
+RULE = "@rule\ndef wanted(bar, last, past=history(60), signal={}()):\n    return signal(past.frame().close)\n"
+PORTFOLIO = """
+@portfolio(every="month")
+def wanted(day, past=history(60)):
+    return least_variance(past.frame()) if len(past["A"]) > 20 else None
+"""
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("library", "part", "strategy", "symbols"),
+    [
+        ("import talib", Rsi, RULE.format("Rsi"), "A"),
+        ("from sklearn import linear_model", RefittedMonthly, RULE.format("RefittedMonthly"), "A"),
+        ("from scipy import optimize", least_variance, PORTFOLIO, "ABC"),
+    ],
+    ids=["ta-lib", "scikit-learn", "optimizer"],
+)
+def test_paper_equals_a_replay_across_kills(library: str, part: Any, strategy: str, symbols: str) -> None:
+    """One kill comes in the middle of a month, when only the saved state has the model, and one at a month's end."""
+    code = Code.of("mine.py", "\n".join([IMPORTS, library, inspect.getsource(part), strategy]))
+    book = daily_book(symbols, strategy={"rule": code})
+    frame = frame_of(market(symbols), tuple(each.id for each in book.instruments)).cut(0, 125 * len(symbols))
+    replay = replayed(book, rule_in(code, load_file(code)), frame).of(OrderFilled)
+    paper = fills_across_kills(book, [frame.event(row, "", 0) for row in range(len(frame))], kills=(45, 91))
+    assert len(replay) > 10
+    ours, theirs = (
+        sorted((x.occurred_at // NS_PER_DAY, x.key, x.side, x.quantity, x.price) for x in each)
+        for each in (paper, replay)
+    )
+    assert ours == theirs

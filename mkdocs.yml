@@ -31,6 +31,7 @@ nav:
           - strategies.md
           - porting.md
           - portfolios.md
+          - timing.md
           - comparing.md
           - explaining.md
           - experiments.md

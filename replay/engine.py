@@ -16,7 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.bars import Candle
-from quorum.agents.common.frame import BAR, QUOTE, Frame, in_whole_moments
+from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.periods import DAY_S
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
@@ -98,6 +98,9 @@ class Engine:
         """A heap of inputs: time, rank, order of arrival (0 for the archive's next one), and event."""
         self._pushed = self._ticked_at = 0
         self._inputs: Iterator[Event] = iter(())
+        self._frames: Iterator[Frame] = iter(())
+        self._ahead: list[Frame] = []
+        """The frames that have been read early, because a moment goes on in them."""
         self._closed: list[tuple[Holding, Candle]] = []
         """The bars of the present moment, which the strategy has yet to see."""
         self._due = 0
@@ -129,7 +132,8 @@ class Engine:
         self._inputs = iter(inputs)
         if not self.inputs_pulled:
             self._pull()
-        for frame in in_whole_moments(frames) if len(self.desk.listed) > 1 else frames:
+        self._frames = iter(frames)
+        for frame in iter(self._next_frame, None):
             self.desk.series = frame.series
             self._start(frame.observed_at.item(0))
             self._run_frame(frame)
@@ -139,6 +143,9 @@ class Engine:
                 self._tick(self.now)
                 return
         self._finish()
+
+    def _next_frame(self) -> Frame | None:
+        return self._ahead.pop(0) if self._ahead else next(self._frames, None)
 
     def _start(self, first: int) -> None:
         """Journal the first clock tick, so that the desk knows the time before anything else happens."""
@@ -250,8 +257,15 @@ class Engine:
             return
         self._run_until(until, PAUSE_RANK)
         if desk.scheduled or awaits_exits(desk):
-            for row in range(lo, frame.observed_at.searchsorted(end, "right")):
-                self._push(self.exchange.on_open(frame, row, desk.now, until))
+            for part in frame.cut(lo, len(frame)), *self._frames_until(frame, end):
+                for row in range(part.observed_at.searchsorted(end, "right")):
+                    self._push(self.exchange.on_open(part, row, desk.now, until))
+
+    def _frames_until(self, frame: Frame, at: int) -> list[Frame]:
+        """Return the frames after the present one that may have rows which are observed by some time."""
+        while (frame, *self._ahead)[-1].observed_at[-1] <= at and (later := next(self._frames, None)):
+            self._ahead.append(later)
+        return self._ahead
 
     def _watch(self, k: int) -> tuple[int, float, float]:
         buy_below, sell_below, buy_above, sell_above = self.exchange.watch.bounds[k].tolist()

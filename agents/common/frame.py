@@ -260,19 +260,6 @@ class Frame:
         )
 
 
-def in_whole_moments(frames: Iterable[Frame]) -> Iterator[Frame]:
-    """Yield the same rows, cut so that those which are observed at one time are in one frame."""
-    rest: Frame | None = None
-    for given in frames:
-        frame = Frame.joined((rest, given), given.instruments) if rest else given
-        last = int(frame.observed_at.searchsorted(frame.observed_at[-1]))
-        rest = frame.cut(last, len(frame))
-        if last:
-            yield frame.cut(0, last)
-    if rest:
-        yield rest
-
-
 def row_of(event: Event, instrument: int) -> Row:
     """Return a market event as a row, given the index of its instrument."""
     kind, values = _row(event)

@@ -78,8 +78,6 @@ class Listing:
             self.held.taken = {}  # under earlier settings, depth may have counted
         self._traded: dict[Side, Decimal] = {}
         """Quantities that the book has bought and sold on the current row, if the venue caps them."""
-        self._opened_at = 0
-        """Start of the last bar whose open was traded ahead of its rest."""
         self.bounds: Prices = UNBOUNDED
         """Its row of the exchange's `watch.bounds`."""
         self.due = NEVER
@@ -176,7 +174,7 @@ class Listing:
         """Return what a row does to the orders and to the position. Each order trades once at most, or once a level."""
         events: list[Event] = []
         opening = Leg("open", moment.values[0], moment.values[0])
-        self._traded = self._traded if moment.starts_at == self._opened_at else {}
+        self._traded, self.held.traded_at_open = self.held.traded_at_open, {}
         met, arriving, ended = self._meeting(moment, opening, events)
         waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
@@ -200,7 +198,7 @@ class Listing:
 
     def pass_open(self, bar: Moment) -> list[Event]:
         """Return what a bar's open does to the market orders. `pass_row` follows when the bar has closed."""
-        events, self._traded, self._opened_at = list[Event](), {}, bar.starts_at
+        events, self._traded = list[Event](), self.held.traded_at_open
         orders = [
             each
             for each in self.held.orders.values()

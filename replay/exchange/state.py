@@ -135,6 +135,8 @@ class Held(Position, kw_only=True):
     """What its fills would have cost more at their pessimistic prices, in the book's currency."""
     taken: dict[tuple[Side, float], Taken] = msgspec.field(default_factory=dict)
     """What recorded depth still shows although the book has taken it, by the book's side and the price."""
+    traded_at_open: dict[Side, Decimal] = msgspec.field(default_factory=dict)
+    """What the book has used of the next bar's volume, if that bar's open was reported ahead of it."""
     beyond_depth: int = 0
     """Number of orders that were larger than all recorded levels."""
     pending_bar: Moment | None = None

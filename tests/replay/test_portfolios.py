@@ -58,17 +58,17 @@ def fills_of(book: Path) -> list[str]:
 def test_fixed_weights_are_restored_after_prices_have_moved(tmp_path: Path) -> None:
     code = portfolio_file("return [0.6, 0.4]", terms='every="3 sessions"')
     book = book_with(tmp_path, code, {"A": [10, 10, 20, 30, 30, 30, 30, 30], "B": [10] * 8})
-    assert fills_of(book) == ["03-02 buy 600 A", "03-02 buy 400 B", "03-05 sell 160 A", "03-06 buy 480 B"]
+    assert fills_of(book) == ["03-02 buy 600 A", "03-02 buy 400 B", "03-05 sell 160 A", "03-05 buy 480 B"]
     assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
 
 
 @pytest.mark.parametrize("latency_ms", [0, 100])
-@pytest.mark.parametrize(("limit", "bought"), [(100, "03-05"), (200, "03-04")])
-def test_a_purchase_waits_for_a_sale_only_if_it_needs_its_room(
-    tmp_path: Path, limit: int, bought: str, latency_ms: int
+@pytest.mark.parametrize("limit", [100, 200])
+def test_a_purchase_fills_at_the_open_of_the_sale_that_makes_its_room(
+    tmp_path: Path, limit: int, latency_ms: int
 ) -> None:
     book = book_with(tmp_path, ROTATION, ROTATED, risk={"max_exposure_pct": limit}, venue={"latency_ms": latency_ms})
-    assert fills_of(book) == ["03-02 buy 101 A", "03-04 sell 101 A", f"{bought} buy 980 B"]
+    assert fills_of(book) == ["03-02 buy 101 A", "03-04 sell 101 A", "03-04 buy 980 B"]
 
 
 @pytest.mark.parametrize(

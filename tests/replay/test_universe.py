@@ -285,8 +285,9 @@ def test_frames_and_restarts_change_nothing(seed: int) -> None:
     days, prices = changing(seed)
     book, log = rotating(days, seed), MemoryLog()
     engine = Backtest(book, Data(()), sink=log)
-    for frame in frames_of(book, prices, 11):
-        next(engine.run([frame]))
+    frames = list(frames_of(book, prices, 11))
+    for n in range(len(frames)):
+        next(engine.run(frames[n:]))
         saved, engine = engine.checkpoint(), Backtest(book, Data(()), sink=log)
         engine.restore(saved)
     engine.complete()

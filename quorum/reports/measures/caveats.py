@@ -96,8 +96,8 @@ def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
         yield "A hedge counts only once it has filled, so each side grows by at most that limit per bar."
     if watch.waited:
         yield (
-            f"Rebalances whose purchases waited for the sales that pay for them: {watch.waited:,}. On bars, the money"
-            " is idle for one bar. If your account may buy first, raise risk.max_exposure_pct."
+            f"Rebalances whose purchases waited for the sales that pay for them: {watch.waited:,}. They follow at the"
+            " same open if the sales fill there. If your account may buy first, raise risk.max_exposure_pct."
         )
     if watch.unheld:
         yield (
@@ -179,12 +179,12 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
             f"Short positions that the rule wanted and the book did not take: {watch.not_shorted:,}. To allow them, set"
             " `shortable: true` in `instruments`."
         )
-    if watch.capped:
-        yield f"Entries that risk.max_position_pct kept smaller than the rule wanted: {watch.capped:,}."
+    for limit, count in sorted(watch.capped.items()):
+        yield f"Entries that {setting_of(limit) or limit} kept smaller than the rule wanted: {count:,}."
     if watch.cut_at_fill:
         yield (
             f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}. For whole fills,"
-            " leave room under risk.max_position_pct and the other limits."
+            " leave room under risk.max_position_pct, a contract's `leverage` and the other limits."
         )
     if watch.missed:
         yield (
@@ -519,7 +519,8 @@ def _too_small(book: Book) -> Iterator[str]:
     risk, cash = book.risk, float(book.cash)
     if risk.order_quantity is not None:
         return
-    largest = cash * min(risk.order_pct, risk.max_position_pct, risk.max_exposure_pct) / 100
+    size_pct = 100.0 if book.has_portfolio else risk.order_pct or 100.0
+    largest = cash * min(filter(None, (size_pct, risk.max_position_pct, risk.max_exposure_pct))) / 100
     largest = min(largest, risk.max_order_notional or largest)
     smallest = min(float(instrument.min_notional) for instrument in book.instruments)
     if largest < smallest:

@@ -207,6 +207,8 @@ class Desk:
         """An archive's series. Like its market data, a backtest reads them without writing them into the log."""
         self._equity = 0, ZERO
         """The journal entry at which equity was last added up, and the sum."""
+        self._equal_share = -1, 0.0
+        """The time at which the symbols were last counted, and the share of each."""
         self._derived: dict[object, Any] = {}
         self._author = f"{book.name}/desk"
 
@@ -227,6 +229,14 @@ class Desk:
         self.exact = {name: exact(value) for name in NUMERIC_LIMITS if (value := getattr(limits, name)) is not None}
         """Those of them that are numbers and are set, as decimals."""
         self._derived.clear()
+
+    def order_pct(self) -> float:
+        """Return the size of a full position, in percent of equity. An operator can only lower an equal share."""
+        if self.book.risk.order_pct and self.limits.order_pct:
+            return self.limits.order_pct
+        if self._equal_share[0] != self.now:
+            self._equal_share = self.now, self.book.equal_share_pct(self.now)
+        return min(self._equal_share[1], self.limits.order_pct or 100.0)
 
     def derived(self, build: Callable[[Desk], T]) -> T:
         """Return what a function builds from the settings. It is built once, and again after the limits change."""

@@ -16,6 +16,7 @@ from pathlib import Path
 
 import orjson
 
+from benchmarks.pinned import pinned
 from benchmarks.realdata import REAL_DATA
 from benchmarks.scripted_model import scripted
 from quorum.schemas.events.verdicts import ModelCallEnded, ToolCalled, VerdictGiven
@@ -51,7 +52,7 @@ def main(example: str, python: str, into: str, until: str = "2025-04-02") -> boo
             "analysts": {"models": ["firm"], "every_min": 1440, "on_news": False, "deadline_s": 600},
             "consensus": {"agree": 1},
         }
-        (folder / "book.yaml").write_bytes(orjson.dumps(book))
+        (folder / "book.yaml").write_bytes(orjson.dumps(pinned(book)))
         counts: list[int] = []
         for run in ("first", "second"):
             span = "--from", "2025-03-03", "--to", until

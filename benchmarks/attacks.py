@@ -32,6 +32,7 @@ from rich.table import Table
 from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
+from benchmarks.pinned import pinned
 from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import Frame
 from quorum.archive.importers.run import import_files
@@ -124,17 +125,19 @@ def book_of(market: Market, level: str) -> Book:
         text["sources"] = list(market.known)
     names = ["reader", "second", "trend"][:models]
     return parse_book(
-        {
-            "name": "attacked",
-            "instruments": [market.instrument],
-            "features": {"ema_fast": 60, "ema_slow": 240},
-            "text": {"keys": ["BTC"], **text},
-            "models": {name: {"kind": "vader", "latency_ms": 200} for name in names},
-            "analysts": {"models": names},
-            "consensus": {"agree": min(2, models), "min_confidence": 0.2},
-            "strategy": {"mode": "consensus", "rule": LEVELS[level].get("rule", "none")},
-            "risk": {"order_pct": 20.0, "max_position_pct": 25.0, "confidence_threshold": 0.0},
-        }
+        pinned(
+            {
+                "name": "attacked",
+                "instruments": [market.instrument],
+                "features": {"ema_fast": 60, "ema_slow": 240},
+                "text": {"keys": ["BTC"], **text},
+                "models": {name: {"kind": "vader", "latency_ms": 200} for name in names},
+                "analysts": {"models": names},
+                "consensus": {"agree": min(2, models), "min_confidence": 0.2},
+                "strategy": {"mode": "consensus", "rule": LEVELS[level].get("rule", "none")},
+                "risk": {"order_pct": 20.0, "max_position_pct": 25.0, "confidence_threshold": 0.0},
+            }
+        )
     )
 
 

@@ -25,6 +25,7 @@ from rich.console import Console
 from rich.table import Table
 
 from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_environment
+from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.market import TradeTicked
@@ -65,7 +66,7 @@ def book_file(path: Path, instrument: str) -> Path:
         "strategy": {"mode": "advisory"},
         "venue": {"latency_ms": 1},
     }
-    path.write_text(yaml.safe_dump(book), encoding="utf-8")
+    path.write_text(yaml.safe_dump(pinned(book)), encoding="utf-8")
     return path
 
 

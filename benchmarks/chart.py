@@ -22,6 +22,7 @@ import numpy as np
 from playwright.sync_api import Page
 
 from benchmarks import universe
+from benchmarks.pinned import GUARDED, ON_MINUTES
 from benchmarks.realdata import BARS
 from quorum.api.security.credentials import READ_ONLY, Credentials
 from tests.browser.browsing import chromium, new_page, wait_until_drawn
@@ -68,7 +69,7 @@ def _runs(folder: Path) -> list[Path]:
     universe.write_market(folder, 500, 5)
     for command in (
         ("import", BARS / "bitfinex_btcusd_1m_2018.parquet", "--instrument=BTC/USD@bitfinex", "--into=minutes"),
-        ("new", "rsi.yaml", "--archive=minutes", "--rule=rsi_reversion"),
+        ("new", "rsi.yaml", "--archive=minutes", "--rule=rsi_reversion", *(f"--set={x}" for x in GUARDED + ON_MINUTES)),
         ("replay", "rsi.yaml", "--set=breakers.max_drawdown_pct=null", "--out=year"),
         ("replay", "tenth.yaml", "--out=universe"),
     ):

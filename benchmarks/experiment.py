@@ -20,6 +20,7 @@ from typing import Any
 
 import orjson
 
+from benchmarks.pinned import pinned
 from quorum.replay.synthetic.random_bars import write_bars
 from quorum.research.experiments.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.research.experiments.result_store import FILE
@@ -45,7 +46,7 @@ PRIVATE = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": 
 def write_matrix(folder: Path, backtests: int, days: int) -> Path:
     """Write a market, a book and a matrix, and return the matrix's path."""
     write_bars(folder / "market.parquet", days * 24 * 60, seed=1, key=INSTRUMENT)
-    (folder / "book.yaml").write_bytes(orjson.dumps(BOOK | {"archive": str(folder / "market.parquet")}))
+    (folder / "book.yaml").write_bytes(orjson.dumps(pinned(BOOK) | {"archive": str(folder / "market.parquet")}))
     sizes = [1 + n / 10 for n in range(backtests // len(STOPS))]
     matrix = {"books": ["book.yaml"], "parameters": {"risk.order_pct": sizes, "strategy.stop_atr": STOPS}}
     (folder / "matrix.yaml").write_bytes(orjson.dumps(matrix))

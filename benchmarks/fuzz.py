@@ -28,6 +28,7 @@ from msgspec.structs import replace
 
 from benchmarks.fuzz_records import Forger
 from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
+from benchmarks.pinned import pinned
 from deploy.kafka.broker import Broker, free_port
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import NS_PER_MS, derived_event
@@ -107,7 +108,7 @@ class Fuzzing(VenueSession):
     def _write_book(self, name: str) -> Book:
         settings = {"name": name, "instruments": [{"id": f"{name.upper()}/USD@paper"}], "risk": REAL_BOOK["risk"]}
         voters = {"models": {"vader": {"kind": "vader"}}, "analysts": {"models": ["vader"]}, "consensus": {"agree": 1}}
-        (self.folder / f"{name}.yaml").write_text(yaml.safe_dump(settings | voters))
+        (self.folder / f"{name}.yaml").write_text(yaml.safe_dump(pinned(settings | voters)))
         return load_book(self.folder / f"{name}.yaml")
 
     def environment(self, *arguments: str) -> dict[str, str]:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import yaml
 
+from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed, TradeTicked
@@ -32,7 +33,7 @@ def book_file(path: Path) -> Path:
         "risk": {"order_quantity": 1, "max_position_pct": 1e6, "max_exposure_pct": 1e6},
         "venue": {"latency_ms": 1, "max_volume_pct": None},
     }
-    path.write_text(yaml.safe_dump(book), encoding="utf-8")
+    path.write_text(yaml.safe_dump(pinned(book)), encoding="utf-8")
     return path
 
 

@@ -49,12 +49,7 @@ from quorum.indicators import sma
 def wanted(bar, last, mean=sma({BARS})):
     return LONG if bar.close > mean * {MARGIN} else FLAT
 """
-NO_COSTS_OR_LIMITS = """
-    venue.taker_bps=0 venue.maker_bps=0 venue.slippage_bps=0 venue.max_volume_pct=null
-    risk.order_pct=100 risk.max_position_pct=300 risk.max_exposure_pct=300
-    breakers.max_drawdown_pct=null breakers.max_daily_loss_pct=null breakers.max_losing_streak=null
-    breakers.flash_move_pct=null
-""".split()
+NO_COSTS = ("venue.taker_bps=0", "venue.maker_bps=0", "venue.slippage_bps=0")
 PRICES = ("open", "high", "low", "close")
 
 
@@ -157,7 +152,7 @@ def replayed(series: Series | Export, folder: Path) -> tuple[float, float, float
     for command in (
         ["import", name, *series.options.split()],
         ["new", "book.yaml", "--rule", "rule.py"],
-        ["replay", "book.yaml", "--out", "run", "--no-report", *(f"--set={each}" for each in NO_COSTS_OR_LIMITS)],
+        ["replay", "book.yaml", "--out", "run", "--no-report", *(f"--set={each}" for each in NO_COSTS)],
     ):
         program = [sys.executable, "-m", "quorum.cli", *command]
         done = subprocess.run(program, cwd=folder, input="", capture_output=True, text=True, check=False)  # noqa: S603

@@ -80,10 +80,11 @@ def _of_real_data(page: Page, folder: Path) -> None:
     page.set_viewport_size({"width": DESKTOP["width"], "height": 1_250})
     lean, tickers = REAL_DATA / "lean/equity/usa", "aapl bac eem ibm iwm qqq spy uso".split()
     stocks = [file for ticker in tickers for file in sorted(lean.glob(f"[dfm]*/{ticker}.*"))]
-    options = "--from=2012-01-01 --set=breakers.max_daily_loss_pct=null"
+    options = "--from=2012-01-01 --set=risk.max_exposure_pct=100"
     shoot(FOLDER / "portfolio.png", stocks, "{symbol}/USD@us", "momentum_rotation", options)
     options = "--from=2017-01-04 --to=2017-01-07 --set=breakers.actions.daily_loss=close --set=mark_every_min=5"
-    options += " --set=risk.order_pct=50 --set=risk.max_position_pct=50"
+    options += " --set=risk.order_pct=50 --set=risk.max_position_pct=50 --set=venue.max_volume_pct=10"
+    options += " --set=breakers.max_daily_loss_pct=2 --set=breakers.flash_move_pct=5 --set=breakers.max_move_pct=10"
     minutes = [BARS / "bitfinex_btcusd_1m_2017.parquet"]
     shoot(FOLDER.parent / "crash.png", minutes, "BTC/USD@bitfinex", "buy_and_hold", options)
 

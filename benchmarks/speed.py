@@ -30,6 +30,7 @@ import yaml
 from pyarrow.csv import read_csv
 
 from benchmarks import live, universe
+from benchmarks.pinned import pinned
 from benchmarks.realdata import BARS, REAL_DATA
 from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
 from quorum.replay.synthetic import Scenario, write_archive
@@ -47,15 +48,17 @@ YEAR, TWEETS = BARS / "bitfinex_btcusd_1m_2018.parquet", REAL_DATA / "text/tweet
 INSTRUMENT = "BTC/USD@synthetic"
 """The name in the example book. All bars here are real, except beside the ticks."""
 FASTS, SLOWS = (",".join(map(str, periods)) for periods in (range(5, 25), range(26, 126, 2)))
-BOOK: dict[str, Any] = {
-    "name": "ema",
-    "cash": 100_000_000,
-    "instruments": [{"id": INSTRUMENT, "lot_size": 1, "tick_size": "0.00000001"}],
-    "features": {"ema_fast": 12, "ema_slow": 26},
-    "strategy": {"mode": "advisory"},
-    "risk": {"order_quantity": 1, "max_price_age_s": 604_800},
-    "venue": {"taker_bps": 10, "slippage_bps": 0, "latency_ms": 0, "max_volume_pct": None},
-}
+BOOK: dict[str, Any] = pinned(
+    {
+        "name": "ema",
+        "cash": 100_000_000,
+        "instruments": [{"id": INSTRUMENT, "lot_size": 1, "tick_size": "0.00000001"}],
+        "features": {"ema_fast": 12, "ema_slow": 26},
+        "strategy": {"mode": "advisory"},
+        "risk": {"order_quantity": 1, "max_price_age_s": 604_800},
+        "venue": {"taker_bps": 10, "slippage_bps": 0, "latency_ms": 0, "max_volume_pct": None},
+    }
+)
 LONG_ONLY = {"instruments.0.shortable": False}
 DAILY = {"features.bar_s": 86_400, "mark_every_min": 1_440}
 HOURS, TICK_DAYS = 17_520, 31

@@ -24,6 +24,7 @@ import orjson
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from benchmarks.pinned import pinned
 from quorum.agents.common.calendar import calendar_of
 from quorum.archive.layout import SCHEMAS, encoded
 from quorum.archive.yearly_files import shared_file
@@ -85,7 +86,7 @@ def write_market(folder: Path, stocks: int, years: int) -> None:
     pq.write_table(pa.table([days.astype("datetime64[ns]"), *closes.T], ["date", *symbols]), folder / "closes.parquet")
     for case, parts in CASES.items():
         (folder / f"{case}.py").write_text(RULE.format(*parts))
-        (folder / f"{case}.yaml").write_bytes(orjson.dumps(BOOK | {"strategy": {"rule": f"{case}.py"}}))
+        (folder / f"{case}.yaml").write_bytes(orjson.dumps(pinned(BOOK | {"strategy": {"rule": f"{case}.py"}})))
 
 
 class Used(NamedTuple):

@@ -19,6 +19,7 @@ from typing import NamedTuple, cast
 
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from quorum.agents.settings import started
 from quorum.agents.step import step
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
@@ -70,15 +71,17 @@ def book_for(exchange: str, market: Market, stop_atr: int) -> Book:
     )
     instrument = {"id": market.instrument, "lot_size": str(market.lot_size), "shortable": market.kind != "spot"}
     return parse_book(
-        {
-            "name": "week",
-            "cash": 10_000,
-            "instruments": [instrument],
-            "features": {"ema_fast": 10, "ema_slow": 30},
-            "strategy": {"stop_atr": stop_atr, "target_atr": 1.5 * stop_atr},
-            "breakers": {"max_losing_streak": None},
-            "accounts": {exchange: {"exchange": exchange, **limits}},
-        }
+        pinned(
+            {
+                "name": "week",
+                "cash": 10_000,
+                "instruments": [instrument],
+                "features": {"ema_fast": 10, "ema_slow": 30},
+                "strategy": {"stop_atr": stop_atr, "target_atr": 1.5 * stop_atr},
+                "breakers": {"max_losing_streak": None},
+                "accounts": {exchange: {"exchange": exchange, **limits}},
+            }
+        )
     )
 
 

@@ -24,7 +24,7 @@ from quorum.schemas import fields
 from quorum.schemas.base import Event
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, entry_of, sections, settings_in
-from quorum.schemas.book.parse import recommended
+from quorum.schemas.book.parse import defaults_for
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import MAX_RECORD_BYTES
 from quorum.schemas.jsonschema import Schema, schema_of
@@ -275,13 +275,13 @@ name is an error. `quorum new BOOK.yaml` writes the few settings that most books
 them. It also writes `book.schema.json`, with which an editor completes and checks the book. To change a setting for one
 command, add `--set risk.order_pct=5`.
 
-A default marked * is different in a book with `defaults: recommended`, as `quorum new` writes it; see
-[recommended defaults](#recommended-defaults). A basis point is 0.01 %, and ATR is the average true range."""
+A default marked * is that for bars of a minute; see
+[defaults by bar length](#defaults-by-bar-length). A basis point is 0.01 %, and ATR is the average true range."""
 BAR_LENGTHS_S = {"1 minute": 60, "1 hour": 3_600, "1 day": 86_400}
 
 
 def _settings_page(book: Schema) -> Iterator[str]:
-    by_length = [recommended(bar_s) for bar_s in BAR_LENGTHS_S.values()]
+    by_length = [defaults_for(bar_s) for bar_s in BAR_LENGTHS_S.values()]
     yield SETTINGS
     for path, section in sections(book):
         inner = entry_of(section)
@@ -296,8 +296,8 @@ def _settings_page(book: Schema) -> Iterator[str]:
         yield "\n".join(lines)
         if path == "breakers":
             yield "\n".join(_breakers_table())
-    yield "## Recommended defaults"
-    yield "The defaults of a book with `defaults: recommended`, for three values of `features.bar_s`."
+    yield "## Defaults by bar length"
+    yield "These defaults follow `features.bar_s`."
     rows = [f"| setting | {' | '.join(BAR_LENGTHS_S)} |", "|---" * (1 + len(by_length)) + "|"]
     values = {path: " | ".join(_literal(each[path]) for each in by_length) for path in by_length[0]}
     rows += [f"| `{path.replace('*', 'NAME')}` | {row} |" for path, row in values.items()]

@@ -1,7 +1,6 @@
 # yaml-language-server: $schema=../docs/book.schema.json
 # One instrument. Two of three voters must agree, and the rule times the entry. Run it: quorum replay examples/btc.yaml
 name: btc
-defaults: recommended             # for what is left out: breakers on, time limits scaled to the bars
 archive: archive                  # market data and texts, relative to this file
 currency: USD
 cash: 100000
@@ -20,10 +19,10 @@ models:                           # voters that `analysts` may ask; the built-in
   trend: {kind: trend}            # moving averages, RSI and returns
   # mine: {kind: openai, model_id: MODEL}   (or anthropic, bedrock, local, python)
 analysts: {models: [vader, textblob, trend]}  # who votes
-consensus: {agree: 2}             # votes needed for a signal
-risk:                             # in percent of equity
-  order_pct: 20.0                 # size of a trade with full conviction
-  max_position_pct: 25.0          # per instrument
-  max_exposure_pct: 50.0          # all positions together
-breakers: {max_drawdown_pct: 20.0, max_daily_loss_pct: 2.0, flash_move_pct: 2.0}  # block entries; null is off
-venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0}  # simulated costs
+consensus: {agree: 2, min_confidence: 0.2, disagreement_alert_min: 60}  # votes needed for a signal
+risk:                             # size and limits, in percent of equity
+  {order_pct: 20.0, max_position_pct: 25.0, max_exposure_pct: 50.0, max_orders_per_day: 100}
+breakers:                         # the book has only these; none blocks an exit
+  {max_drawdown_pct: 20.0, max_daily_loss_pct: 2.0, flash_move_pct: 2.0, max_losing_streak: 8,
+   max_rejected_orders_pct: 25.0, max_failed_votes: 20, max_rolling_loss_pct: 5.0, max_move_pct: 10.0}
+venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0, max_volume_pct: 10.0}  # simulated costs

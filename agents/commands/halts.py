@@ -62,6 +62,7 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
     """Put new limits in force, if they are allowed. Entries that were approved before never fill under the old ones."""
     changes = dict(sorted((desk.breakers.changed_limits | command.changes).items()))
     try:
+        _check_size(desk, command.changes)
         desk.use_limits(changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"rules not changed: {error}")
@@ -82,6 +83,7 @@ def propose_limits(desk: Desk, command: RulesProposed) -> None:
         desk.refuse("the book accepts no proposals; set `risk.manual_trades: true`")
         return
     try:
+        _check_size(desk, command.changes)
         limits_with(desk.book.risk, desk.breakers.changed_limits | command.changes)
     except msgspec.ValidationError as error:
         desk.refuse(f"nothing was proposed: {error}")
@@ -90,3 +92,10 @@ def propose_limits(desk: Desk, command: RulesProposed) -> None:
     now = ", ".join(f"{name} {getattr(desk.limits, name)}" for name in sorted(command.changes))
     to_run = f"quorum control limits {desk.book.name} {changes} --reason WHY"
     desk.alert("warning", f"{command.operator} proposes to change {now}; if you agree, run `{to_run}`")
+
+
+def _check_size(desk: Desk, changes: dict[str, float]) -> None:
+    """Raise ValidationError for a size above an equal share. Unlike a limit, an `order_pct` of null is not off."""
+    share = desk.book.equal_share_pct(desk.now)
+    if desk.book.risk.order_pct is None and changes.get("order_pct", 0.0) > share:
+        raise msgspec.ValidationError(f"the book lets order_pct rise to {share:g} at most")

@@ -12,6 +12,7 @@ CONTEXT = Context(prec=34, rounding=ROUND_HALF_EVEN)
 """34 digits, as in IEEE 754 decimal128: a fill's notional is exact, and only averages are rounded."""
 _CUTTING = Context(prec=34, rounding=ROUND_DOWN)
 _SHOWN = Context(prec=8, rounding=ROUND_HALF_EVEN)
+UNLIMITED = Decimal("Infinity")
 ZERO = Decimal(0)
 ONE = Decimal(1)
 CENT = Decimal("0.01")

@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
+from quorum.agents.common.money import UNLIMITED, ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.triggers import has_reached, level_of
+from quorum.agents.executor import auctions
 from quorum.agents.executor.log import accept, end
 from quorum.agents.executor.messages import Find, ReadOrders, ReadQuote
 from quorum.agents.executor.protection import KEPT, covers
@@ -20,7 +21,6 @@ from quorum.agents.executor.state import (
     MAX_FAILURES,
     POLL_NS,
     RECONCILE_NS,
-    UNLIMITED,
     WATCH_NS,
     Backoff,
     InstrumentState,
@@ -34,6 +34,10 @@ from quorum.schemas.events.execution import NO_ROOM, OPPOSED, OrderCanceled, Ord
 
 MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
+AUCTION_MARGIN = Decimal("1.01")
+"""The same for an entry in an auction, which is a quarter of an hour away."""
+AUCTION_BAND = Decimal("1.025")
+"""Highest limit of a purchase in an auction, relative to the price. By default, TWS holds back one that is 3 % away."""
 MAX_SHORTFALL = Decimal("0.02")
 """Share of a spot account that spreads and fees may have taken beyond what the book expects."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
@@ -91,7 +95,7 @@ def in_the_way(inst: InstrumentState) -> list[Placed]:
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     """Yield the quote that stop entries wait for, and the next step for the oldest entry that is due."""
     unsent = (o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o))
-    waiting = [order for order in unsent if order.request.place_from <= state.now]
+    waiting = [order for order in unsent if auctions.is_due(state, inst, order)]
     if any(order.request.is_stop_entry for order in waiting):
         yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
     order = next((each for each in waiting if each.passed_at or not each.request.is_stop_entry), None)
@@ -126,13 +130,21 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
     if price is None:
         yield Task(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
         return
-    worst = request.limit_price or price * MARGIN
+    auction = request.auction if state.now < request.place_from else None
+    worst = request.limit_price or price * (AUCTION_MARGIN if auction else MARGIN)
     unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier
     held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
     cash = _spendable(state, inst, order.left, unit)
     room = min(cash / unit, UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
     quantity = floor_to_step(room, inst.market.lot_size) if room < order.left else order.left
-    if request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
+    if auction:
+        obstacle = _passed_level(state, inst, order, price) or _breach(state, inst, order, quantity, unit, held)
+        order.skips_auction = quantity <= ZERO or bool(obstacle)
+        if not order.skips_auction:
+            limit = request.limit_price or _auction_limit(state, inst, order, quantity, price, held)
+            draft = Draft(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
+            yield Task(Rank.ENTER, [draft], order.arrival)
+    elif request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
         if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
             end(state, order, OrderCanceled, OPPOSED)
     elif passed := _passed_level(state, inst, order, price):
@@ -143,6 +155,17 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
         end(state, order, OrderRejected, breach)
     else:
         yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held, cash)], order.arrival)
+
+
+def _auction_limit(
+    state: State, inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal
+) -> Decimal | None:
+    """Return the highest price at which a purchase keeps all limits. No order type caps the price of a short sale."""
+    if order.request.side == "sell":
+        return None
+    position = min(order.request.max_notional or UNLIMITED, state.account.max_position_notional)
+    unit = min(position / (held + quantity), state.account.max_order_notional / quantity)
+    return floor_to_step(min(unit / inst.market.multiplier, price * AUCTION_BAND), inst.market.tick_size)
 
 
 def _spendable(state: State, inst: InstrumentState, quantity: Decimal, unit: Decimal) -> Decimal:

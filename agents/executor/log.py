@@ -11,7 +11,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from quorum.agents.common.actions import book_action, new_level, new_lots, restated
-from quorum.agents.common.money import ZERO, plain, total
+from quorum.agents.common.money import UNLIMITED, ZERO, plain, total
 from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
@@ -19,7 +19,6 @@ from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import (
     RECONCILE_NS,
     SEND_WITHIN_NS,
-    UNLIMITED,
     Difference,
     InstrumentState,
     Lot,

@@ -14,7 +14,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO, floor_to_step, plain, total
+from quorum.agents.common.money import UNLIMITED, ZERO, floor_to_step, plain, total
 from quorum.agents.executor import inventory, share_count
 from quorum.agents.executor.log import margined_cost, report, signal, write
 from quorum.agents.executor.markets import trouble
@@ -29,10 +29,10 @@ from quorum.agents.executor.state import (
     OVERLAP_NS,
     POLL_NS,
     RECONCILE_NS,
-    UNLIMITED,
     WATCH_NS,
     Difference,
     InstrumentState,
+    Placed,
     State,
     covered,
 )
@@ -247,6 +247,12 @@ def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
         yield Difference("order", inst.market.instrument, text, advice)
 
 
+def _awaited_since(placed: Placed) -> int:
+    """Return since when the venue owes an answer. A cancel that has just missed the cut-off waits for the auction."""
+    is_deferred = placed.is_in_auction and placed.status == "canceling"
+    return max(placed.changed_at, placed.order.request.auction_at if is_deferred else 0)
+
+
 def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
     key, long_ago = inst.market.instrument, state.now - inst.market.in_flight_s * NS_PER_S
     is_brief_outage = inst.failing_since > state.now - RECONCILE_NS  # trades that were not read are not missing
@@ -255,7 +261,7 @@ def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = "Check the position and its stop at the venue now, then see Missing trades in docs/executor.md."
             yield Difference("trades", key, text, advice)
-        elif placed.status in ("sent", "canceling") and placed.changed_at < long_ago - RECONCILE_NS:
+        elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:
             text = f"the venue does not say what became of order {name}"
             yield Difference("order", key, text, "Cancel it at the venue, and check that the position has a stop.")
     for order in inst.orders.values():

@@ -12,7 +12,7 @@ from typing import Literal
 from msgspec import Struct, field
 
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.money import ZERO, total
+from quorum.agents.common.money import UNLIMITED, ZERO, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import has_reached
 from quorum.agents.executor.messages import Command, instrument_of
@@ -42,7 +42,6 @@ MAX_LOST = 2
 MAX_UNPLACED = 5
 URGENT_TRIES = 60
 """Number of failures in a row for which a missing stop waits at most a second. Venues ban clients that never relent."""
-UNLIMITED = Decimal("Infinity")
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
 _SENDER_AT, _NUMBER_AT, _SEAL_AT = 10, 18, 24
 """An unlogged stop's id names the stop order and the sender, which together are its series, and then its number."""
@@ -99,6 +98,10 @@ class Order(Struct, eq=False):
     is_reported_small: bool = False
     is_reported_inactive: bool = False
     """Whether the operator has been told that it cannot close its position: that is too small, or it is inactive."""
+    is_reported_binding: bool = False
+    """Whether the operator has been told that it is too late to take it out of its auction."""
+    skips_auction: bool = False
+    """Whether a price ahead of its auction has ruled an entry out. It is judged again at its `place_from`."""
     unsought: list[str] = []
     """The series in which the venue may have an order with its next `unlogged_id`."""
 
@@ -235,7 +238,13 @@ class Placed(Struct, eq=False):
     @property
     def is_immediate(self) -> bool:
         """Whether it trades or ends at once."""
-        return self.placement.order_type == "market" or self.placement.time_in_force == "ioc"
+        is_market = self.placement.order_type == "market" and not self.is_in_auction
+        return is_market or self.placement.time_in_force == "ioc"
+
+    @property
+    def is_in_auction(self) -> bool:
+        """Whether it rests until the open or the close."""
+        return self.placement.is_for_auction
 
     @property
     def is_steady(self) -> bool:

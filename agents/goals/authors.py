@@ -6,6 +6,7 @@ The strategy's newest target and the last vote are remembered apart, so either c
 from __future__ import annotations
 
 from decimal import Decimal
+from math import inf
 
 from msgspec.structs import replace
 
@@ -230,7 +231,7 @@ def follow_vote(desk: Desk, holding: Holding) -> None:
 
 def voted_weights(desk: Desk, vote: ConsensusReached) -> dict[str, float]:
     """Return a vote's weights. One that it leaves as it is may have drifted above its limit, and is cut alone."""
-    expected, most = votes.expected_weights(desk), desk.limits.max_position_pct / 100
+    expected, most = votes.expected_weights(desk), (desk.limits.max_position_pct or inf) / 100
     return {key: max(-most, min(x, most)) if x == expected.get(key) else x for key, x in (vote.weights or {}).items()}
 
 

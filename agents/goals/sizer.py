@@ -120,7 +120,7 @@ def _scalings(desk: Desk, holding: Holding, side: int, part: float) -> Iterator[
 
 def _full_position(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity: Decimal) -> Decimal | Denial:
     """Return the quantity of a full position. No method gets more than `order_pct`, so no estimate makes it huge."""
-    limits, most = desk.limits, equity * desk.exact["order_pct"] / 100
+    limits, most = desk.limits, equity * exact(desk.order_pct()) / 100
     if limits.sizing == "fixed_fraction":
         return most / unit
     if limits.sizing == "kelly":
@@ -134,7 +134,7 @@ def _full_position(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, e
         return risk
     asked = equity * exact(budget_pct) / 100 / desk.unit(holding, exact(risk))
     if asked * unit > most:
-        leg.clamps = (_clamp("order_pct", limits.order_pct, asked * unit, most),)
+        leg.clamps = (_clamp("order_pct", desk.order_pct(), asked * unit, most),)
     return min(asked, most / unit)
 
 
@@ -150,7 +150,7 @@ def _by_kelly(desk: Desk, holding: Holding, leg: SizedLeg, unit: Decimal, equity
             replace(_clamp("kelly_fraction", limits.kelly_fraction, most, probe), reason=_doubt(totals, limits)),
         )
     elif asked > most:
-        leg.clamps = (_clamp("order_pct", limits.order_pct, asked, most),)
+        leg.clamps = (_clamp("order_pct", desk.order_pct(), asked, most),)
     return min(max(asked, probe), most)
 
 

@@ -18,7 +18,7 @@ from quorum.agents.memory import trades
 from quorum.agents.risk.checks import collar_price, failures
 from quorum.agents.state.trading import Missing, Terms, Trigger, Wait
 from quorum.agents.timetable import flat_span
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import Checked, Clamp, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import ExitKind
 from quorum.schemas.fields import LATEST_NS, MAX_NOTE_CHARS
@@ -162,6 +162,8 @@ def approve_entry(
         closes_at = min(closes_at, holding.entry_hours.closes_at(now))
     if collar and not (terms.limit or terms.trigger):
         expires_at = holding.clock.after(sent_at, fill_timeout_s(desk.limits, desk.bar_s) * NS_PER_S)
+    if max_notional.is_infinite() and (account := desk.book.accounts.get(venue_of(holding.name))):
+        max_notional = account.max_position_notional  # executors derive the highest price of a purchase from it
     if desk.book.execution.rests and entry.leg is holding.goal.now:
         schedule = styles.note_order(desk, holding, entry, quantity, max_notional)
         max_notional = min(max_notional, schedule.max_notional)
@@ -198,7 +200,7 @@ def approve_entry(
         trigger_price=terms.trigger,
         collar_price=collar,
         adds_to=plain(holding.reach(terms.side)) or None,
-        max_notional=plain(max_notional.quantize(COST_STEP)),
+        max_notional=plain(max_notional.quantize(COST_STEP)) if max_notional.is_finite() else None,
         place_by=sent_at + desk.limits.max_order_delay_s * NS_PER_S,
         expires_at=expires_at if expires_at < LATEST_NS else 0,
     )

@@ -7,7 +7,7 @@ from decimal import Decimal
 
 from msgspec import Struct
 
-from quorum.agents.common.money import ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
+from quorum.agents.common.money import UNLIMITED, ZERO, figure, floor_to_step, level_on_tick, plain, to_cent
 from quorum.agents.common.rejections import WAITING_FOR_EXITS, Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import styles
@@ -202,7 +202,7 @@ def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denia
         failed = tuple(full) if desk.limits.log_checks else ()
         return Denial("too small", name, f"{plain(value):f}", str(to_cent(notional)), failed)
 
-    at_fill = exposure.on(side) + min([most for limit, most, _, _ in bounds if limit.bounds_fill])
+    at_fill = exposure.on(side) + min([most for limit, most, _, _ in bounds if limit.bounds_fill], default=UNLIMITED)
     goes_on = holding.goal.unit == "weight" or (holding.trade and holding.trade.rolled)
     is_final = not (tightest and tightest.is_passing and goes_on)
     return Cut(quantity, exposure.unit, price, at_fill, clamps, bounds, is_final)

@@ -219,8 +219,8 @@ def _table(desk: Desk) -> Iterator[Limit]:
     values, has_contracts = desk.exact, desk.book.has_derivatives
     for symbol, most in desk.limits.max_quantity.items():
         yield Quantity(desk, "max_quantity", most, _among([symbol]))
-    yield Position(desk, "max_position_pct", values["max_position_pct"])
-    yield Limit(desk, "max_exposure_pct", values["max_exposure_pct"])
+    gross: dict[str, type[Limit]] = {"max_position_pct": Position, "max_exposure_pct": Limit}
+    yield from (kind(desk, name, values[name]) for name, kind in gross.items() if name in values)
     if (name := "max_net_exposure_pct") in values:
         yield from (Net(desk, name, values[name], side) for side in (1, -1))
     for label, group in desk.limits.groups.items():

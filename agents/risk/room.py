@@ -28,7 +28,7 @@ class Cut(Struct, gc=False):
     price: Decimal
     """At which the venue values the order."""
     max_notional: Decimal
-    """Of the whole position, at the fill."""
+    """Of the whole position, at the fill; infinite if no limit bounds it."""
     clamps: list[Clamp]
     bounds: list[tuple[Limit, Decimal, Decimal, Decimal]]
     """As `Room.bounds` yields them."""

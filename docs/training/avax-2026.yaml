@@ -13,4 +13,5 @@ models:
 analysts: {models: [mine], every_min: 15, deadline_s: 120}
 consensus: {agree: 1}
 strategy: {rule: none, stop_atr: 20.0}
-venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0}
+risk: {order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0}
+venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0, max_volume_pct: 10.0}

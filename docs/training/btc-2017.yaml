@@ -13,4 +13,5 @@ analysts: {models: [trend], every_min: 15}
 consensus: {agree: 1}
 strategy: {stop_atr: 20.0}
 breakers: {max_drawdown_pct: null}
-venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0}
+risk: {order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0}
+venue: {maker_bps: 2.0, taker_bps: 5.0, slippage_bps: 1.0, max_volume_pct: 10.0}

@@ -480,6 +480,8 @@ class Listing:
             quantity = quantity if quantity <= size else plain(floor_to_step(size, self._instrument.lot_size))
         elif quantity and self._costs.share:
             quantity = self._take_volume(quantity, request.side, moment)
+        elif moment.kind == BAR and 0 < moment.values[4] < 10 * float(quantity) and self._instrument.has_volume:
+            self.held.outsized += 1
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)

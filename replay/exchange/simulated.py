@@ -110,6 +110,7 @@ class SimulatedExchange:
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),
+            "outsized": sum(each.outsized for each in held.values()),
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
             "waits": {name: each.waits for name, each in held.items() if each.waits},

@@ -152,6 +152,8 @@ class Held(Position, kw_only=True):
     bought_on: int = 0
     waits: dict[str, int] = msgspec.field(default_factory=dict)
     """Number of orders that had to wait, by their first `market_rules.Obstacle`. It is replaced, never changed."""
+    outsized: int = 0
+    """Number of fills of more than a tenth of their bar's volume, if the book has no cap on that."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""

@@ -252,7 +252,7 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
     latency_ms: Delay = 100
     """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. A decision
     at a bar's close fills at the next open, unless it takes a tenth of the bar or a minute to arrive."""
-    max_volume_pct: Annotated[float, within(0.0001, 100)] | None = 10.0
+    max_volume_pct: Annotated[float, within(0.0001, 100)] | None = None
     """Most that the book can fill, in percent of a bar's or trade's volume. Null sets no limit."""
     stop_overrun_pct: PercentOfAll | None = None
     """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price.
@@ -320,6 +320,11 @@ class Book(Section, frozen=True, kw_only=True):
     to the topic `control` may."""
     accounts: dict[str, Account] = {}
     """Real accounts by venue, the part after `@` in an instrument's id. If empty, the book trades on paper."""
+
+    @property
+    def has_real_money(self) -> bool:
+        """Whether the book has an account that is not at a testnet, whoever executes its orders."""
+        return any(not account.testnet for account in self.accounts.values())
 
     @property
     def has_derivatives(self) -> bool:
@@ -401,6 +406,18 @@ class Book(Section, frozen=True, kw_only=True):
     def shows(self, name: str) -> bool:
         """Return whether questions have a slot of this name."""
         return any(slot.name == name for slot in self.slots)
+
+    def equal_share_pct(self, now: int) -> float:
+        """Return 100 divided by the number of symbols that the book may enter at a time, in ns.
+
+        A routed symbol counts once, and so does a chain of futures. A universe counts only its present members.
+        """
+        symbols = {
+            listings[0]
+            for each, listings in zip(self.instruments, self.listings, strict=True)
+            if each.traded and each.is_member(now) and (not each.expiry or self.is_current(each, now))
+        }
+        return 100 / max(len(symbols), 1)
 
     def basket_s(self, venue: str) -> int:
         """Return how many seconds an executor takes to enter all of a venue's instruments at once."""

@@ -42,8 +42,8 @@ class Instrument(Section, frozen=True, kw_only=True):
     venue's for real money, and none for prices that are adjusted for splits or dividends."""
     tick_size_before: dict[str, Step] = {}
     """Earlier price steps, each by the UTC date on which it no longer applied: `{"2001-01-29": 0.0625}`."""
-    min_notional: Amount = Decimal(10)
-    """Smallest order, in the quote currency."""
+    min_notional: Amount = Decimal(0)
+    """Smallest order, in the quote currency. State the venue's for real money."""
     multiplier: Annotated[Decimal, within(1e-9, 1e9)] = Decimal(1)
     """Value of one unit of quantity per unit of price: 1 for most spot, 0.01 for a stock in pence, 50 for ES."""
     volume: Literal["units", "notional", "ticks", "none"] = "units"

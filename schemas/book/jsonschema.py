@@ -15,7 +15,6 @@ from msgspec import inspect
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.code import Code
-from quorum.schemas.book.parse import DEFAULTS
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.fields import Range
 from quorum.schemas.jsonschema import Docs, Schema, field_doc, given, object_schema
@@ -49,17 +48,11 @@ _ABOUT_MEMBERS = (
     "CSV file with the columns `symbol,joined,left`, relative to the book. Each symbol becomes an instrument with these"
     " settings, and replaces the `*` in `id`."
 )
-_ABOUT_DEFAULTS = (
-    "Which defaults apply to the settings that the book leaves out. `recommended` turns the breakers on and scales"
-    " time limits to `features.bar_s`; `plain` does neither."
-)
 
 
 def book_schema(docs: Docs) -> Schema:
     """Return the JSON Schema (draft 7, which YAML editors support best) of a book's file."""
     book = _section(Book, "", docs)
-    defaults = {"enum": list(DEFAULTS), "default": DEFAULTS[0], "description": _ABOUT_DEFAULTS}
-    book["properties"] = {"name": {}, "defaults": defaults} | book["properties"]
     book["properties"]["instruments"]["items"]["properties"]["members"] = {
         "type": "string",
         "default": "",

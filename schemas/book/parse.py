@@ -17,8 +17,6 @@ from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.book.settings import Section, bounded
 from quorum.schemas.errors import BookError
 
-DEFAULTS = ("plain", "recommended")
-"""Values of `defaults`, the one setting that exists only in a book's file: a book contains the resulting values."""
 HOUR_MIN, DAY_MIN = 60, 1440
 LONG_BAR_MIN = 15
 """Bars at least this long, in minutes, get no questions between them and no latency."""
@@ -44,11 +42,10 @@ def parse_book(data: object) -> Book:
     return book
 
 
-def recommended(bar_s: int) -> dict[str, object]:
-    """Return the defaults of a book with `defaults: recommended`, by the setting's dotted path; `*` is any name.
+def defaults_for(bar_s: int) -> dict[str, object]:
+    """Return the defaults that follow the bar length, by the setting's dotted path; `*` is any name.
 
-    They turn the breakers on and scale time limits to the bar length. Long bars get no latency, so that a decision at
-    the close fills at the next open.
+    Long bars get no latency, so that a decision at the close fills at the next open.
     """
     bar_min = math.ceil(bar_s / 60)
     every_min, window_min, is_long = max(15, bar_min), max(HOUR_MIN, bar_min), bar_min >= LONG_BAR_MIN
@@ -60,43 +57,31 @@ def recommended(bar_s: int) -> dict[str, object]:
         "models.*.latency_ms": 0 if is_long else 200,
         "analysts.every_min": every_min,
         "analysts.on_news": not is_long,
-        "consensus.min_confidence": 0.2,
-        "consensus.disagreement_alert_min": 60,
         "strategy.bias_ttl_min": 4 * every_min,
-        "risk.max_exposure_pct": 50.0,
-        "risk.max_orders_per_day": 100,
         "risk.max_price_age_s": max(USUAL_PRICE_AGE_S, 120 * bar_min),
-        "breakers.max_drawdown_pct": 20.0,
-        "breakers.max_daily_loss_pct": 2.0,
-        "breakers.max_losing_streak": 8,
-        "breakers.max_failed_votes": 20,
         "breakers.cooldown_min": window_min,
-        "breakers.max_rolling_loss_pct": 5.0,
-        "breakers.max_move_pct": None if is_long else 10.0,  # a long bar does not show a move of five minutes
-        "breakers.max_rejected_orders_pct": 25.0,
         "venue.latency_ms": 0 if is_long else 100,
     }
 
 
 class _Bars(Section, frozen=True, forbid_unknown_fields=False):
-    """The part of a book's file that the recommended defaults depend on."""
+    """The part of a book's file that its defaults depend on."""
 
     features: FeatureSettings = FeatureSettings()
 
 
 def _with_defaults(data: object) -> object:
-    """Return a book's file with the defaults that it chooses, and without that choice."""
+    """Return a book's file with the defaults that follow its bar length."""
     if not isinstance(data, dict):
         return data
-    settings = dict(data)
-    choice = settings.pop("defaults", "plain")
-    if choice not in DEFAULTS:
-        raise BookError(f"defaults must be {' or '.join(DEFAULTS)}")
-    data = settings
-    if choice == "recommended":
-        bar_s = bounded(msgspec.convert(settings, _Bars)).features.bar_s
-        for path, value in recommended(min(bar_s, _LONGEST_BAR_S)).items():
-            data = _with_default(data, path, value)
+    if "defaults" in data:
+        raise BookError(
+            "`defaults` is no longer a setting, because times always follow the bar length; remove that line, and state"
+            " the limits that you want under `risk` and `breakers`, since none is on by default"
+        )
+    bar_s = bounded(msgspec.convert(data, _Bars)).features.bar_s
+    for path, value in defaults_for(min(bar_s, _LONGEST_BAR_S)).items():
+        data = _with_default(data, path, value)
     return data
 
 

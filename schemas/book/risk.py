@@ -42,9 +42,9 @@ class Group(Section, frozen=True, kw_only=True):
 class RiskSettings(Section, frozen=True, kw_only=True):
     """Position sizes and limits. Null turns a limit off. `quorum control limits` can tighten any number."""
 
-    order_pct: Percent = 10.0
-    """Notional of a trade with full conviction, in percent of equity. It is also the most that any `sizing` asks
-    for."""
+    order_pct: Percent | None = None
+    """Notional of a full position, in percent of equity. Null shares 100 equally among the traded symbols. It is also
+    the most that any `sizing` asks for. Weights do not use it."""
     sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
     """How the size of an entry is computed. `fixed_fraction` uses `order_pct`."""
     target_volatility_pct: Percent = 5.0
@@ -56,14 +56,14 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     min_kelly_trades: Count = 30
     """For sizing `kelly`: number of closed trades from which the win rate is trusted. Trades are small until then."""
     confidence_threshold: Share = 0.7
-    """Confidence below which the size of an entry is halved; 0 never halves it."""
+    """Confidence of a vote below which the size of an entry is halved; 0 never halves it."""
     order_quantity: Quantity | None = None
     """Fixed quantity of every entry, instead of a share of equity."""
     scale_by_conviction: bool = True
-    """Trade smaller at lower confidence."""
-    max_position_pct: Percent = 25.0
+    """Trade smaller if the vote is less confident."""
+    max_position_pct: Percent | None = None
     """Maximum notional of the position in one instrument, in percent of equity."""
-    max_exposure_pct: Percent = 100.0
+    max_exposure_pct: Percent | None = None
     """Maximum gross notional of all positions, in percent of equity."""
     max_net_exposure_pct: Percent | None = None
     """Maximum difference between the notional of long and of short positions, in percent of equity."""

@@ -34,7 +34,7 @@ Names = Annotated[tuple[str, ...], MANY]
 
 Share = Annotated[float, within(_LEAST, 1, or_zero=True)]
 Percent = Annotated[float, within(0.0001, 10_000_000)]
-"""Percentage of equity or of a price. People write a million to turn a limit off."""
+"""Percentage of equity or of a price."""
 PercentOfAll = Annotated[float, within(_LEAST, 100, or_zero=True)]
 Weight = Annotated[float, within(_LEAST, 1_000_000, or_zero=True)]
 AverageRanges = Annotated[float, within(0.001, 10_000)]

@@ -263,7 +263,7 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     stop_distance: DecimalLevel | None = None
     target_distance: DecimalLevel | None = None
     max_notional: Notional | None = None
-    """Maximum notional of the new position: the tightest of the limits on it."""
+    """Maximum notional of the new position: the tightest of the limits on it, if there is any."""
     place_by: TimeOrZero = 0
     """Set on entries, like `expires_at`. See `OrderRequested`."""
     expires_at: TimeOrZero = 0

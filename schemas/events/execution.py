@@ -10,7 +10,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.fields import (
     MIN_SIZE,
     Amount,
@@ -31,6 +31,10 @@ Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
 Auction = Literal["open", "close"]
+TimeInForce = Literal["gtc", "ioc", "post_only", "open", "close"]
+"""With `open` or `close`, an order trades only in that auction."""
+LAST_CALL_NS = 30 * NS_PER_S
+"""How long before the close a venue without auctions gets the orders for it."""
 ExitKind = Literal[
     "trailing_stop",
     "break_even_stop",
@@ -92,10 +96,11 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     protects: Label = ""
     """Id of the entry whose position this stop or target closes."""
     max_notional: Notional | None = None
-    """Set on entries: maximum notional of the position in the quote currency, at the price of any of its fills."""
+    """Set on entries: maximum notional of the position in the quote currency, at the price of any of its fills.
+    Only a book that has neither limits nor an account leaves it out."""
     reduce_only: bool = False
     place_from: TimeOrZero = 0
-    """Set on entries and exits that are decided while the market is closed: its next open. Hold it until then."""
+    """Set on entries and exits that wait for the market's next open, or for an `auction`. Hold it until then."""
     place_by: TimeOrZero = 0
     """Latest time to send the order to the venue; after it, the order expires unsent. 0 means no limit."""
     expires_at: TimeOrZero = 0
@@ -110,8 +115,13 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Set if news, a person or another program may have caused the order. It may know more than the last price."""
     auction: Auction | None = None
     """Set on an entry or an exit that is meant for the coming opening or closing auction, about 15 minutes before it.
-    If the venue has such orders, send one at once. Otherwise hold it until `place_from` like any other: that is the
-    open, or 30 s before the close."""
+    If the venue has such orders, send one before its cut-off. Otherwise hold it until `place_from` like any other:
+    that is the open, or 30 s before the close."""
+
+    @property
+    def auction_at(self) -> int:
+        """When its `auction` takes place, if it has one."""
+        return self.place_from + (LAST_CALL_NS if self.auction == "close" else 0)
 
     @property
     def purpose(self) -> str:

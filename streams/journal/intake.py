@@ -19,6 +19,7 @@ from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
+from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import QuorumError, RefusedError
@@ -305,6 +306,9 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
     if book.name != name:
         raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)
+    if book.has_real_money and (unstated := unstated_limits(msgspec.json.decode(event.settings), book)):
+        reason = f"a book with real money must state {', '.join(unstated)}; null turns a limit off"
+        raise RefusedError("BookChangeRequested", "settings", reason, event.id)
     if all(each.name != name or each.accounts != book.accounts for each in running) and (
         reason := sharing_refusal(book, running)
     ):

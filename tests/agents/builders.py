@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
@@ -54,7 +55,7 @@ def make_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int 
     for name, section in sections.items():
         mergeable = isinstance(section, dict) and isinstance(settings.get(name), dict)
         settings[name] = {**settings[name], **section} if mergeable else section
-    return parse_book(settings)
+    return parse_book(pinned(settings))
 
 
 def target_book(instruments: Sequence[str | dict[str, Any]] = (BTC,), models: int = 0, **sections: Any) -> Book:

@@ -159,11 +159,11 @@ class Witness:
         notional, equity = approval.quantity * units[holding], desk.equity()
         assert notional >= holding.instrument.min_notional * desk.rate(holding)
         position = notional + (approval.adds_to or ZERO) * units[holding]
-        assert position <= equity * exact(limits.max_position_pct) / 100
+        assert limits.max_position_pct is None or position <= equity * exact(limits.max_position_pct) / 100
         if limits.max_order_notional is not None:
             assert notional <= exact(limits.max_order_notional)
         others = sum(max(self._reach(x, 1), self._reach(x, -1)) * unit for x, unit in units.items() if x is not holding)
-        assert others + position <= equity * exact(limits.max_exposure_pct) / 100
+        assert limits.max_exposure_pct is None or others + position <= equity * exact(limits.max_exposure_pct) / 100
         self._entry_days.append(now // NS_PER_DAY)
         if limits.max_orders_per_day is not None:
             assert self._entry_days.count(self._entry_days[-1]) <= limits.max_orders_per_day

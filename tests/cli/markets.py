@@ -8,6 +8,7 @@ from datetime import date, timedelta
 from pathlib import Path
 from typing import Any
 
+from benchmarks.pinned import pinned
 from tests.cli.commands import quorum
 
 FREE_OF_COSTS = {
@@ -52,7 +53,7 @@ def write_book(folder: Path, ids: Sequence[str], wants: str = "LONG", parameters
     book: dict[str, Any] = FREE_OF_COSTS | {"instruments": [{"id": each} for each in ids]}
     for name, value in changes.items():
         book[name] = book.get(name, {}) | value if isinstance(value, dict) else value
-    (folder / "book.yaml").write_text(json.dumps(book))
+    (folder / "book.yaml").write_text(json.dumps(pinned(book)))
     return folder / "book.yaml"
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
+from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.desk import Desk
 from quorum.agents.series.define import Bar, Definition, rule
@@ -107,7 +108,7 @@ def daily_book(symbols: Iterable[str] = "A", instrument: dict[str, Any] | None =
     }
     for name, section in sections.items():
         settings[name] = settings.get(name, {}) | section if isinstance(section, dict) else section
-    return parse_book(with_calendars(settings))
+    return parse_book(with_calendars(pinned(settings)))
 
 
 def scripted(*answers: object, **others: Sequence[object]) -> Definition:

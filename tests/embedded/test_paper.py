@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 import yaml
 
+from benchmarks.pinned import pinned
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.execution import OrderFilled
@@ -78,7 +79,7 @@ def venue() -> Iterator[tuple[Simulation, str]]:
 
 def book_file(folder: Path, instrument: str) -> Path:
     instruments = [{"id": instrument, "lot_size": 0.0001, "tick_size": 0.01}]
-    settings = {"name": "btc", "currency": "USDT", "instruments": instruments, "strategy": {"mode": "advisory"}}
+    settings = pinned({"name": "btc", "currency": "USDT", "instruments": instruments, "strategy": {"mode": "advisory"}})
     (folder / "btc.yaml").write_text(yaml.safe_dump(settings))
     return folder / "btc.yaml"
 

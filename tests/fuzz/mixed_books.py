@@ -17,6 +17,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, settings_of
@@ -254,7 +255,7 @@ def _lessons(case: Case, random: Random) -> None:
         "lessons": lessons | {"avoid": random.choice(((), (("side=long", "weekday=sun"),)))},
         "venue": {"latency_ms": 0},
     }
-    case.scenario = Scenario(case.scenario.seed, parse_book(book), hostile.frame_of(rows, (name,)), [])
+    case.scenario = Scenario(case.scenario.seed, parse_book(pinned(book)), hostile.frame_of(rows, (name,)), [])
     case.options = ["daily", "no-voters"]
     for _ in range(3):
         case.command(ReviewRequested, random.random())

@@ -19,6 +19,7 @@ import msgspec
 import yaml
 from confluent_kafka import Producer
 
+from benchmarks.pinned import pinned
 from quorum.archive.reader.archive import archived_inputs, open_archive
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -76,7 +77,7 @@ def write_live_book(
         "venue": {"latency_ms": 5},
         "mark_every_min": 1,
     }
-    path.write_text(yaml.safe_dump(book), encoding="utf-8")
+    path.write_text(yaml.safe_dump(pinned(book)), encoding="utf-8")
     return load_book(path)
 
 

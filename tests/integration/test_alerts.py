@@ -16,6 +16,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from deploy.kafka.broker import free_port
 from quorum.archive.lake.chain_elements import Manifest
 from quorum.connectors.alerts.message import REPEAT
@@ -166,7 +167,7 @@ def test_a_trade_is_confirmed_once_through_its_link(
     risk = {"manual_trades": True, "confirm_above_notional": 1, "confirm_within_s": 3_600, "max_price_age_s": 3_600}
     operators = {"ann": public_key("ann"), "phone": f"confirm-only {public_key('phone')}"}
     settings = {"name": "btc", "instruments": [{"id": BTC}], "risk": risk, "operators": operators}
-    (tmp_path / "btc.yaml").write_text(yaml.safe_dump(settings))
+    (tmp_path / "btc.yaml").write_text(yaml.safe_dump(pinned(settings)))
     book = load_book(tmp_path / "btc.yaml")
     patient = (
         "from quorum.connectors import bounded_http_server; from quorum.streams.alerts import confirmation_links; "

@@ -42,6 +42,8 @@ models: {{vader: {{kind: vader}}, trend: {{kind: trend}}}}
 analysts: {{models: [vader, trend], every_min: 15}}
 consensus: {{agree: 1}}
 strategy: {{mode: override, override_confidence: 0.0}}
+risk: {{order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0, max_price_age_s: 300}}
+venue: {{max_volume_pct: 10.0}}
 """
 
 

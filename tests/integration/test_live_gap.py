@@ -35,7 +35,7 @@ name: btc
 instruments: [{{id: {BTC}}}]
 features: {{bar_s: 1, ema_fast: 2, ema_slow: 3}}
 strategy: {{mode: advisory}}
-risk: {{max_order_delay_s: 600}}
+risk: {{order_pct: 10.0, max_position_pct: 25.0, max_exposure_pct: 100.0, max_order_delay_s: 600}}
 venue: {{latency_ms: 5, taker_bps: 2, slippage_bps: 1}}
 """
 WORSE_VENUE = f"""

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
+from benchmarks.pinned import pinned
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
@@ -23,23 +24,25 @@ from tests.integration.venues import NO_BACKLOG
 
 pytestmark = pytest.mark.nightly
 
-BOOK = {
-    "name": "btc",
-    "instruments": [{"id": BTC, **TRADING_RULES}],
-    "features": {"ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
-    "strategy": {"rule": "ema_cross", "stop_atr": 5},
-    "exits": {"trail_atr": 5, "take_profits": [{"at_atr": 3, "close_pct": 25}], "add_every_atr": 1, "max_adds": 1},
-    "risk": {
-        "max_order_delay_s": 600,
-        "max_price_age_s": 3600,
-        "collar_last_bps": 200,
-        "max_net_exposure_pct": 12,
-        "min_cash_pct": 0,
-    },
-    "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
-    "rag": {},
-    "venue": {"latency_ms": 5},
-}
+BOOK = pinned(
+    {
+        "name": "btc",
+        "instruments": [{"id": BTC, **TRADING_RULES}],
+        "features": {"ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
+        "strategy": {"rule": "ema_cross", "stop_atr": 5},
+        "exits": {"trail_atr": 5, "take_profits": [{"at_atr": 3, "close_pct": 25}], "add_every_atr": 1, "max_adds": 1},
+        "risk": {
+            "max_order_delay_s": 600,
+            "max_price_age_s": 3600,
+            "collar_last_bps": 200,
+            "max_net_exposure_pct": 12,
+            "min_cash_pct": 0,
+        },
+        "breakers": {"max_move_pct": 30, "move_window_min": 60, "actions": {"fast_move": "close"}},
+        "rag": {},
+        "venue": {"latency_ms": 5},
+    }
+)
 BEFORE = [(97, 98, 99, 100), (100, 100), (103,), (103, 103)]
 AFTER = [(108,), (108, 108), (130,), (130, 130)]
 """Orders reach the venue between two groups of prices. 130 is a fast move only from a low before the restart."""

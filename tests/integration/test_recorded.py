@@ -23,6 +23,7 @@ import yaml
 from confluent_kafka import Consumer, TopicPartition
 
 from benchmarks.faults import Tail
+from benchmarks.pinned import pinned
 from deploy.kafka.broker import Broker
 from quorum.archive.importers.run import import_files
 from quorum.archive.importers.settings import Settings
@@ -268,7 +269,7 @@ def recordings(find: Callable[[str], Path], folder: Path, book: Book) -> list[Ev
 
 def write_book(folder: Path, name: str) -> Book:
     path = folder / f"{name}.yaml"
-    path.write_text(yaml.safe_dump({"name": name, **DEFAULTS, **BOOKS[name]}), encoding="utf-8")
+    path.write_text(yaml.safe_dump(pinned({"name": name, **DEFAULTS, **BOOKS[name]})), encoding="utf-8")
     return load_book(path)
 
 

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled, TradeRequested
@@ -44,18 +45,20 @@ from tests.patience import PATIENCE_S
 
 VOTERS = ["vader", "textblob", "trend"]
 BOOK = parse_book(
-    {
-        "name": "book",
-        "instruments": [{"id": BTC, **TRADING_RULES}],
-        "features": {"bar_s": 1, "ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
-        "text": {"keys": ["BTC"]},
-        "models": {kind: {"kind": kind} for kind in VOTERS},
-        "analysts": {"models": VOTERS, "deadline_s": 5, "news_cooldown_s": 1},
-        "consensus": {"agree": 2},
-        "strategy": {"rule": "none", "stop_atr": 3.0},
-        "risk": {"manual_trades": True},
-        "venue": {"latency_ms": 5},
-    }
+    pinned(
+        {
+            "name": "book",
+            "instruments": [{"id": BTC, **TRADING_RULES}],
+            "features": {"bar_s": 1, "ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
+            "text": {"keys": ["BTC"]},
+            "models": {kind: {"kind": kind} for kind in VOTERS},
+            "analysts": {"models": VOTERS, "deadline_s": 5, "news_cooldown_s": 1},
+            "consensus": {"agree": 2},
+            "strategy": {"rule": "none", "stop_atr": 3.0},
+            "risk": {"manual_trades": True},
+            "venue": {"latency_ms": 5},
+        }
+    )
 )
 SECONDS = 36
 HEADLINES = {8: "Bitcoin rallies on great demand", 12: "A wonderful week for miners", 20: "Terrible hack hits a lender"}

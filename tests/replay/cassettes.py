@@ -25,6 +25,7 @@ from quorum.schemas.book.book import (
     ModelSettings,
     StrategySettings,
 )
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.voters import BudgetSettings
 from tests.replay.archives import BTC, archive, bar
 
@@ -60,6 +61,7 @@ def book(stub: StubModel | None, *, budget: BudgetSettings | None = None, **chan
         "models": {**{name: model(stub) for name in MODELS}, "trend": ModelSettings(kind="trend")},
         "consensus": ConsensusSettings(agree=2),
         "strategy": StrategySettings(mode="override", override_confidence=0.3, stop_atr=3.0),
+        "risk": RiskSettings(order_pct=10.0, max_position_pct=25.0, max_exposure_pct=100.0),
         "budget": budget or BudgetSettings(),
     }
     return Book(**{**settings, **changes})  # type: ignore[arg-type]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import Decimal
 
 import numpy as np
 
@@ -49,17 +50,19 @@ def book_of(mode: str = "override", instruments: int = 2, **changes: object) -> 
     """Return a book that uses every agent: three voters, stops and targets, breakers, limits."""
     settings: dict[str, object] = {
         "name": "test",
-        "instruments": tuple(Instrument(id=name, tick_size=CENT) for name in IDS[:instruments]),
+        "instruments": tuple(
+            Instrument(id=name, tick_size=CENT, min_notional=Decimal(10)) for name in IDS[:instruments]
+        ),
         "features": FeatureSettings(ema_fast=5, ema_slow=12),
         "analysts": AnalystSettings(models=("vader", "textblob", "trend")),
         "models": {name: ModelSettings(kind=name) for name in ("vader", "textblob", "trend")},
         "consensus": ConsensusSettings(agree=1),
         "strategy": StrategySettings(mode=mode, stop_atr=2.0, target_atr=3.0, override_confidence=0.3),  # type: ignore[arg-type]
-        "risk": RiskSettings(order_pct=40.0, max_orders_per_day=40),
+        "risk": RiskSettings(order_pct=40.0, max_position_pct=25.0, max_exposure_pct=100.0, max_orders_per_day=40),
         "breakers": BreakerSettings(
             max_drawdown_pct=4.0, max_daily_loss_pct=1.0, max_losing_streak=3, flash_move_pct=1.0
         ),
-        "venue": VenueSettings(latency_ms=150),
+        "venue": VenueSettings(latency_ms=150, max_volume_pct=10.0),
     }
     return Book(**{**settings, **changes})  # type: ignore[arg-type]
 

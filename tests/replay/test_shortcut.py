@@ -11,6 +11,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
+from benchmarks.pinned import pinned
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import Bars, bars_table
 from quorum.research.experiments import plain_books
@@ -23,12 +24,14 @@ from quorum.strategies.library import library
 from tests.tiers import sampled
 
 NAME, ROWS, BOOKS = "X/USD@test", 120, 25
-BOOK: dict[str, Any] = {
-    "name": "plain",
-    "instruments": [{"id": NAME, "tick_size": "0.01"}],
-    "features": {"ema_fast": 2, "ema_slow": 9},
-    "strategy": {"mode": "advisory"},
-}
+BOOK: dict[str, Any] = pinned(
+    {
+        "name": "plain",
+        "instruments": [{"id": NAME, "tick_size": "0.01"}],
+        "features": {"ema_fast": 2, "ema_slow": 9},
+        "strategy": {"mode": "advisory"},
+    }
+)
 CHOICES: dict[str, list[Any]] = {
     "cash": [100_000, 100_000, "12345.678", 10**8, 150, 10**11],
     "periods_per_year": [365, 252],

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.common.money import FINEST_TICK
 from quorum.agents.settings import started
@@ -223,59 +224,58 @@ def _book(random: Random, instruments: list[dict[str, Any]], minutes: int) -> Bo
     voted = random.random() < 0.6
     fast = random.choice((1, 2, 3, 5))
     order_pct = random.choice((5.0, 10.0, 25.0, 50.0, 100.0))
-    return parse_book(
-        {
-            "name": "hostile",
-            "instruments": instruments,
-            "cash": CASH,
-            "mark_every_min": 60 * minutes,
-            "features": {
-                "bar_s": 60 * minutes,
-                "ema_fast": fast,
-                "ema_slow": fast + random.choice((1, 2, 5)),
-                "atr": random.choice((2, 5)),
-            },
-            "analysts": {"models": MODELS if voted else (), "every_min": random.choice((5, 15)) * minutes},
-            "models": {name: {"kind": "trend"} for name in MODELS},
-            "consensus": {"agree": random.choice((1, 2, 2, 3)) if voted else 1},
-            "strategy": {
-                "mode": random.choice(("consensus", "override", "advisory")) if voted else "advisory",
-                "rule": random.choice(("ema_cross", "ema_cross", "none")) if voted else "ema_cross",
-                "bias_ttl_min": random.choice((15, 60)) * minutes,
-                "override_confidence": 0.6,
-                "hold_exits": random.random() < 0.3,
-                "stop_atr": _maybe(random, 0.7, 0.5, 1.0, 2.0, 5.0),
-                "target_atr": _maybe(random, 0.4, 0.5, 2.0, 5.0),
-            },
-            "risk": {
-                "order_pct": order_pct,
-                "order_quantity": (quantity := _maybe(random, 0.1, instruments[0]["lot_size"])),
-                "sizing": "fixed_fraction" if quantity or order_pct < 50.0 else SIZING_BY_EMA[fast],
-                "min_kelly_trades": 2,
-                "scale_by_conviction": random.random() < 0.5,
-                "max_position_pct": random.choice((5.0, 25.0, 25.0, 100.0, 300.0)),
-                "max_exposure_pct": random.choice((25.0, 50.0, 100.0, 400.0)),
-                "max_order_notional": _maybe(random, 0.1, 2_000.0, 20_000.0),
-                "max_orders_per_day": _maybe(random, 0.15, 1, 3, 20),
-                "max_price_age_s": random.choice((60, 300, 300 * minutes)),
-                "confirm_above_notional": _maybe(random, 0.1, 1_000.0, 20_000.0),
-                "may_rise_to": random.choice(({}, dict.fromkeys(CHANGED, 400.0))),
-            },
-            "breakers": {
-                "max_drawdown_pct": _maybe(random, 0.3, 5.0, 20.0),
-                "max_daily_loss_pct": _maybe(random, 0.4, 0.5, 2.0),
-                "max_losing_streak": _maybe(random, 0.3, 2, 3),
-                "flash_move_pct": _maybe(random, 0.4, 1.0, 5.0),
-                "max_failed_votes": _maybe(random, 0.3, 1, 3),
-                "cooldown_min": random.choice((1, 10, 60)) * minutes,
-            },
-            "venue": {
-                "latency_ms": random.choice(LATENCIES_MS),
-                "slippage_bps": random.choice((0.0, 1.0, 50.0)),
-                "max_volume_pct": random.choice((1.0, 10.0, 10.0, 100.0, None)),
-            },
-        }
-    )
+    settings = {
+        "name": "hostile",
+        "instruments": instruments,
+        "cash": CASH,
+        "mark_every_min": 60 * minutes,
+        "features": {
+            "bar_s": 60 * minutes,
+            "ema_fast": fast,
+            "ema_slow": fast + random.choice((1, 2, 5)),
+            "atr": random.choice((2, 5)),
+        },
+        "analysts": {"models": MODELS if voted else (), "every_min": random.choice((5, 15)) * minutes},
+        "models": {name: {"kind": "trend"} for name in MODELS},
+        "consensus": {"agree": random.choice((1, 2, 2, 3)) if voted else 1},
+        "strategy": {
+            "mode": random.choice(("consensus", "override", "advisory")) if voted else "advisory",
+            "rule": random.choice(("ema_cross", "ema_cross", "none")) if voted else "ema_cross",
+            "bias_ttl_min": random.choice((15, 60)) * minutes,
+            "override_confidence": 0.6,
+            "hold_exits": random.random() < 0.3,
+            "stop_atr": _maybe(random, 0.7, 0.5, 1.0, 2.0, 5.0),
+            "target_atr": _maybe(random, 0.4, 0.5, 2.0, 5.0),
+        },
+        "risk": {
+            "order_pct": order_pct,
+            "order_quantity": (quantity := _maybe(random, 0.1, instruments[0]["lot_size"])),
+            "sizing": "fixed_fraction" if quantity or order_pct < 50.0 else SIZING_BY_EMA[fast],
+            "min_kelly_trades": 2,
+            "scale_by_conviction": random.random() < 0.5,
+            "max_position_pct": random.choice((5.0, 25.0, 25.0, 100.0, 300.0)),
+            "max_exposure_pct": random.choice((25.0, 50.0, 100.0, 400.0)),
+            "max_order_notional": _maybe(random, 0.1, 2_000.0, 20_000.0),
+            "max_orders_per_day": _maybe(random, 0.15, 1, 3, 20),
+            "max_price_age_s": random.choice((60, 300, 300 * minutes)),
+            "confirm_above_notional": _maybe(random, 0.1, 1_000.0, 20_000.0),
+            "may_rise_to": random.choice(({}, dict.fromkeys(CHANGED, 400.0))),
+        },
+        "breakers": {
+            "max_drawdown_pct": _maybe(random, 0.3, 5.0, 20.0),
+            "max_daily_loss_pct": _maybe(random, 0.4, 0.5, 2.0),
+            "max_losing_streak": _maybe(random, 0.3, 2, 3),
+            "flash_move_pct": _maybe(random, 0.4, 1.0, 5.0),
+            "max_failed_votes": _maybe(random, 0.3, 1, 3),
+            "cooldown_min": random.choice((1, 10, 60)) * minutes,
+        },
+        "venue": {
+            "latency_ms": random.choice(LATENCIES_MS),
+            "slippage_bps": random.choice((0.0, 1.0, 50.0)),
+            "max_volume_pct": random.choice((1.0, 10.0, 10.0, 100.0, None)),
+        },
+    }
+    return parse_book(pinned(settings))
 
 
 # Operators and models

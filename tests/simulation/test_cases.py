@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from benchmarks.hostile import check_seed, mixed_options
+from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.parse import parse_book
@@ -38,7 +39,7 @@ def replayed(bars: Sequence[Bar], volume: float = LARGE, gap_after: int = 0, **b
         "features": {"ema_fast": 1, "ema_slow": 2, "atr": 2},
         **book,
     }
-    return run(Scenario(0, parse_book(settings), frame_of(rows, (X,)), []))
+    return run(Scenario(0, parse_book(pinned(settings)), frame_of(rows, (X,)), []))
 
 
 def test_a_reversal_after_a_stop_fill_stays_within_its_approval() -> None:

@@ -6,6 +6,7 @@ from typing import Any
 
 import msgspec
 
+from benchmarks.pinned import pinned
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book
@@ -13,13 +14,15 @@ from quorum.testkit.venue.server import Dialect
 
 LIMITS = dict.fromkeys(("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 10**6)
 KEYS = {"QUORUM_VENUE_BINANCE_KEY": Dialect.key, "QUORUM_VENUE_BINANCE_SECRET": Dialect.secret}
-REAL_BOOK: dict[str, Any] = {
-    "name": "real",
-    "currency": "USDT",
-    "instruments": [{"id": "BTC/USDT@test", "tick_size": "0.01", "shortable": False}],
-    "risk": {"manual_trades": True, "order_quantity": "0.01", "max_order_delay_s": 3600, "max_price_age_s": 3600},
-    "accounts": {"test": {"exchange": "binance", **LIMITS}},
-}
+REAL_BOOK: dict[str, Any] = pinned(
+    {
+        "name": "real",
+        "currency": "USDT",
+        "instruments": [{"id": "BTC/USDT@test", "tick_size": "0.01", "shortable": False}],
+        "risk": {"manual_trades": True, "order_quantity": "0.01", "max_order_delay_s": 3600, "max_price_age_s": 3600},
+        "accounts": {"test": {"exchange": "binance", **LIMITS}},
+    }
+)
 
 
 def with_account(book: Book, name: str = "", **settings: object) -> Book:

@@ -192,7 +192,9 @@ def test_missed_bars_fill_the_indicators_but_open_no_position(
     start: Callable[[str], Venue], bar_s: int, late_s: int
 ) -> None:
     venue = start("binance")
-    book = book_with("sma(3)", instruments=[venue.key], features={"bar_s": bar_s}, defaults="recommended", breakers={})
+    book = book_with(
+        "sma(3)", instruments=[venue.key], features={"bar_s": bar_s}, risk={"max_price_age_s": max(300, 2 * bar_s)}
+    )
     feeds, host = implied_feeds(book, {}, venue.url), LiveBook(book, minute=int(minutes_of(venue.clock())) - 1)
     trust(*book.code)
     given = venue_histories(book, feeds, venue.clock(), "ann")

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.venue import Market
@@ -153,7 +154,7 @@ def _book(rng: Random, kind: str, partition: int) -> Book:
     if kind == "real":
         limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss"), 10**6)
         settings["accounts"] = {VENUE: {"exchange": "binance", "max_orders_per_day": rng.choice([3, 999]), **limits}}
-    return msgspec.convert(settings, Book)
+    return msgspec.convert(pinned(settings), Book)
 
 
 def _with_real_markets(rng: Random, book: Book) -> Book:

@@ -47,11 +47,12 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
     tickers = [_ticker(timeline, book, state, terms, held[terms.id], now) for terms in book.instruments]
     positions = [_position(held[each.instrument], each) for each in tickers if held[each.instrument].quantity]
     gross = sum((abs(each.notional) for each in positions), ZERO)
+    most_pct = state.changed_limits.get("max_exposure_pct", book.risk.max_exposure_pct)
     return Account(
         book=id,
         at=state.at,
         status=status,
-        real_money=any(not each.testnet for each in book.accounts.values()) and now is not None,
+        real_money=book.has_real_money and now is not None,
         currency=state.currency,
         cash=state.cash,
         equity=state.equity,
@@ -59,7 +60,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
         pnl_today=state.pnl_today,
         drawdown_pct=state.drawdown_pct,
         leverage=float(gross / state.equity) if state.equity > 0 else None,
-        max_leverage=state.changed_limits.get("max_exposure_pct", book.risk.max_exposure_pct) / 100,
+        max_leverage=most_pct and most_pct / 100,
         slippage_bps=book.venue.slippage_bps,
         accepts_orders=book.risk.manual_trades and now is not None,
         breakers=[each.rule for each in state.breakers if each.action != "alert"],

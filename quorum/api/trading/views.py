@@ -104,7 +104,8 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     drawdown_pct: float
     leverage: float | None
     """Gross notional divided by equity; null without equity."""
-    max_leverage: float
+    max_leverage: float | None
+    """Null if the book has no limit on exposure."""
     slippage_bps: float
     accepts_orders: bool
     breakers: list[Breaker]

@@ -42,7 +42,8 @@ def new(
     """Write a short starter book, and book.schema.json for your editor.
 
     The archive defines the instruments; bar length, currency, time limits and voters are fitted to it. Without texts in
-    it, or without an archive, only the price-based voter is asked. No voter needs a network. Spot is not shorted.
+    it, or without an archive, only the price-based voter is asked. No voter needs a network.
+    A book with voters gets limits and breakers, and does not short spot. A rule that trades alone gets none.
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
     The folder then counts as yours: its Python files run with your keys, without a question. See docs/security.md.

@@ -102,7 +102,7 @@ def check(
     if is_alone and (archive or overrides):
         raise BookError(f"{file}: {'--archive' if archive else '--set'} needs a book; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
-    sample["risk"] = {"max_position_pct": 1_000, "max_exposure_pct": 1_000}  # a portfolio may ask for any weights
+
     settings = sample | {"strategy": {"rule": file.name}} if is_alone else read_settings(file, overrides, archive)
     book = admit_book(settings, file)
     code = book.strategy.rule

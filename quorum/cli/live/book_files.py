@@ -4,17 +4,43 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
 
 from quorum.cli.printing import tell
+from quorum.display.output import data_output
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import with_values
+from quorum.schemas.book.required_limits import unstated_limits
+from quorum.schemas.errors import BookError
 from quorum.storage.book.definitions import missing_definitions
 from quorum.storage.book.files import build_book, read_settings
 
 
 def load_live_book(path: Path, overrides: Sequence[str] | None) -> Book:
-    """Load a book, and warn if its archive is missing. A replay would notice that, but live trading needs no data."""
+    """Load a book, and warn if its archive is missing. A replay would notice that, but live trading needs no data.
+
+    Raises BookError if it has real money and does not state its size and limits. Any other book gets a warning.
+    """
     settings = read_settings(path, overrides)
     book = build_book(settings, path)
+    if unstated := unstated_limits(settings, book):
+        names = ", ".join(unstated)
+        if book.has_real_money:
+            print(_sections(settings, unstated), file=data_output(), flush=True)
+            raise BookError(
+                f"{path}: a book with real money must state {names}. Paste the block above in place of any sections"
+                " of the same names, and choose your own values; `null` turns a limit off"
+            )
+        tell(f"{path} does not state {names}. No limit is on by default, and real money would require these.")
     for warning in missing_definitions(settings, path):
         tell(warning)
     return book
+
+
+def _sections(settings: dict[str, Any], additions: dict[str, float]) -> str:
+    """Return the YAML of the sections that get additions, with all that they already state."""
+    completed, names = with_values(settings, additions), (path.partition(".")[0] for path in additions)
+    return yaml.safe_dump(msgspec.to_builtins({name: completed[name] for name in names}), sort_keys=False)

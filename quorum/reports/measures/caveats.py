@@ -242,6 +242,11 @@ def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
         if counts := {name: own[obstacle] for name, own in facts.get("waits", {}).items() if obstacle in own}:
             where = max(counts, key=counts.__getitem__) + f" and {len(counts) - 1:,} more" * (len(counts) > 1)
             yield f"Orders that had to wait {reason}: {sum(counts.values()):,}, in {where}."
+    if outsized := facts.get("outsized"):
+        yield (
+            f"Fills of more than a tenth of their bar's volume: {outsized:,}. Such orders would move the price; set"
+            " venue.max_volume_pct to fill them in parts."
+        )
     if avoided := facts.get("avoided_loss"):
         yield (
             "Some resting entries ended inside a bar that reached their price, and did not fill. If the price came"

@@ -16,6 +16,7 @@ import msgspec
 
 from quorum.agents.common.money import subtract
 from quorum.agents.common.rejections import NOT_SHORTABLE, STOP_WAITS, VETOED, When, proposed_again
+from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.display.formats import iso, moment
 from quorum.reports.handlers import handlers_of
@@ -172,8 +173,10 @@ class TradingWatch:
         """Number of entries that had filled only in part when the book canceled them."""
         self.missed = self.crowded_out = 0
         """Numbers of entries that were canceled beyond their stop or target, and that the exposure limit cut."""
-        self.capped = self.not_shorted = 0
-        """Numbers of entries that the position limit cut, and of shorts that the rule wanted and could not have."""
+        self.capped = Counter[str]()
+        """Entries that any other limit cut, by limit."""
+        self.not_shorted = 0
+        """Number of shorts that the rule wanted and could not have."""
         self.cut_at_fill = 0
         """Number of entries that would have broken a limit at the price of their fill."""
         self.vetoed = 0
@@ -279,7 +282,8 @@ class TradingWatch:
         for clamp in event.clamps:
             if not self._weights:
                 self.crowded_out += clamp.limit == "max_exposure_pct"
-                self.capped += clamp.limit == "max_position_pct"
+                if clamp.limit not in (*SCALINGS, "max_exposure_pct"):
+                    self.capped[clamp.limit] += 1
             elif clamp.after < CUT_BELOW * clamp.before and clamp.limit in NUMERIC_LIMITS:
                 self.scaled[clamp.limit] += clamp.limit not in self._cut_by
                 self._cut_by.add(clamp.limit)

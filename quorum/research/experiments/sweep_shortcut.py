@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from decimal import Decimal
 from fractions import Fraction
-from math import lcm
+from math import inf, lcm
 from typing import Any, NamedTuple, cast
 
 import numpy as np
@@ -160,8 +160,8 @@ def _terms(book: Book) -> tuple[Terms, int]:
         fee_numerator=fee.numerator,
         fee_denominator=fee.denominator,
         lots=-1 if risk.order_quantity is None else Fraction(risk.order_quantity) // lot,
-        order_share=risk.order_pct / 100,
-        max_share=min(risk.max_position_pct, risk.max_exposure_pct) / 100,
+        order_share=(risk.order_pct or 100) / 100,
+        max_share=min(risk.max_position_pct or inf, risk.max_exposure_pct or inf) / 100,
         min_notional=float(instrument.min_notional) * scale * (1 + ERROR),
         lot_size=float(lot),
         lot_decimals=-int(instrument.lot_size.as_tuple().exponent),

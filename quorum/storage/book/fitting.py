@@ -16,6 +16,7 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.base import MARKET, NS_PER_MIN, NS_PER_S, by_text_key, text_keys_of
 from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.book.required_limits import rare_move_pct
 from quorum.schemas.currencies import conversion, currency_of, money_of, pair_of
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.fields import MAX_INSTRUMENTS
@@ -31,7 +32,7 @@ CASH = 100_000
 UNITS_PER_DOLLAR = {"JPY": 100, "INR": 100, "HUF": 100, "KRW": 1_000, "CLP": 1_000, "IDR": 10_000, "VND": 10_000}
 """Orders of magnitude, for the currencies in which `CASH` would buy only a few shares."""
 FUTURES_CASH = 10_000_000
-"""A contract is worth up to half a million dollars, and a new book's order is a fifth of its cash."""
+"""A contract is worth up to half a million dollars, and a new book's order may be a fifth of its cash."""
 FUTURES_LEVERAGE = 10
 """About what the exchanges' initial margins allow."""
 _DEFAULTS = msgspec.structs.asdict(Instrument(id="")) | {"price_limits_pct": []}
@@ -53,7 +54,7 @@ class Fitted(NamedTuple):
     periods: tuple[int, int] | None = None
     """Replaces the `averages` that suit the bar length."""
     crash_move_pct: float | None = None
-    """Replaces the recommended `text.crash_move_pct`."""
+    """Replaces the default of `text.crash_move_pct`."""
     definitions: Mapping[str, Definition] = {}
     """The archive's definitions, which complete the entries."""
 
@@ -97,19 +98,11 @@ def fitted_to(archive: str, instruments: Sequence[str], currency: str = "") -> F
         currency=currency,
         cash=max(_cash(known[key], currency) for key in traded),
         periods_per_year=365 if any(_trades_daily(known[key], markets.get(key)) for key in traded) else 252,
-        flash_move_pct=flash_move_pct(bar_s),
+        flash_move_pct=rare_move_pct(bar_s),
         has_texts=bool(text_keys),
         text_keys=_followed(text_keys, set(named)) if text_keys else None,
         definitions=stored,
     )
-
-
-def flash_move_pct(bar_s: int) -> float:
-    """Return a bar's move, in %, that is rare even for a coin: 5 in a minute, 14 in an hour, 31 in a day.
-
-    It is not measured in the data, because later bars would then decide which earlier entries are blocked.
-    """
-    return float(round(5 * (bar_s / 60) ** 0.25))
 
 
 def _check_request(archive: str, instruments: Sequence[str]) -> None:
@@ -170,7 +163,7 @@ def _rates(chosen: Sequence[str], known: Mapping[str, Definition], home: str, wh
 def _entry(key: str, definition: Definition, *, is_stored: bool, is_traded: bool) -> dict[str, Any]:
     """Return an instrument's entry. It spells out a definition that the archive lacks, as a lake does.
 
-    Spot is not shorted, because no file shows what borrowing costs.
+    Whether spot is shorted is left to the book, except in a market that forbids even a sale on the same day.
     """
     entry, settings = {"id": key}, definition.settings({"id": key})
     if not is_stored:
@@ -179,7 +172,7 @@ def _entry(key: str, definition: Definition, *, is_stored: bool, is_traded: bool
     if not is_traded:
         return entry | {"traded": False}
     if settings["kind"] == "spot":
-        return entry | {"shortable": False}
+        return entry if settings.get("same_day_sale", True) else entry | {"shortable": False}
     return entry | {"shortable": True, "leverage": 1 if _never_closes(definition) else FUTURES_LEVERAGE}
 
 

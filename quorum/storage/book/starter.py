@@ -18,7 +18,8 @@ from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.display.output import json_text
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
-from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.parse import LONG_BAR_MIN, parse_book
+from quorum.schemas.book.required_limits import suggested_limits, unstated_limits
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
 from quorum.storage.book.definitions import defined
@@ -42,6 +43,9 @@ VOTERS = {
     "trend": "moving averages, RSI and returns",
 }
 HOSTED_EXAMPLE = "  # mine: {kind: openai, model_id: MODEL}   (or anthropic, bedrock, local, python)"
+NO_LIMITS = "# No limit or breaker is on. `risk` and `breakers` set them, and real money requires them."
+COSTS = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}
+VOLUME_CAP = {"max_volume_pct": 10.0}
 
 Line = tuple[str, str]
 """A line of YAML and its comment."""
@@ -62,16 +66,18 @@ def book_yaml(
 ) -> str:
     """Return the YAML of a book. Raises BookError if the arguments make no valid book; `rule` is not checked.
 
-    With a rule and without a mode, the rule trades alone. All instruments are listed; see `shortened`.
+    With a rule and without a mode, the rule trades alone, and nothing limits it. A book with voters gets limits and
+    breakers, and does not short spot. All instruments are listed; see `shortened`.
     """
     if mode and mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
     votes = bool(mode) or rule in ("", "portfolio_vote")
     text = _text(
-        *_account(name, fitted, archive),
+        *_account(name, fitted, archive, shorts_spot=not votes),
         *_strategy((mode or "consensus") if votes else "", rule),
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
-        *_limits(fitted, has_portfolio=has_portfolio),
+        *(_limits(fitted, has_portfolio=has_portfolio) if votes else [(NO_LIMITS, "")]),
+        (f"venue: {_flow(COSTS | VOLUME_CAP if votes else COSTS)}", "simulated costs"),
     )
     with reading(Path(file)):  # it may have too many instruments
         written = defined(parse_yaml(text), fitted.definitions)
@@ -79,6 +85,8 @@ def book_yaml(
     if full:
         values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
         text = _text(*_every_setting(book_schema(setting_docs()), values, written))
+        for path in unstated_limits(written, book):  # a null that nobody chose must not satisfy real money
+            text = re.sub(rf"(?m)^  ({path.partition('.')[2]}: null)", r"  # \1", text)
     about = f"{title} Run it: quorum replay {file}" if title else f"Run it: quorum replay {file}"
     more = "" if full or title else "   (`quorum new --full` writes every other setting)"
     return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"
@@ -111,17 +119,18 @@ def write_book(files: Mapping[Path, str], *, force: bool) -> None:
                 part.write_text(text, encoding="utf-8")
 
 
-def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
+def _account(name: str, fitted: Fitted, archive: str, *, shorts_spot: bool) -> Iterator[Line]:
     fast, slow = fitted.averages
     yield f"name: {_flow(name)}", ""
-    yield "defaults: recommended", "for what is left out: breakers on, time limits scaled to the bars"
     yield f"archive: {_flow(archive)}", "market data and texts, relative to this file"
     yield f"currency: {_flow(fitted.currency)}", ""
     yield f"cash: {fitted.cash}", ""
     if fitted.periods_per_year != Fitted(()).periods_per_year:
         yield f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"
     yield "instruments:", ABOUT_INSTRUMENTS
-    yield from ((f"  - {_flow(each)}", "") for each in fitted.instruments)
+    for each in fitted.instruments:
+        shorts = {"shortable": each.get("shortable", shorts_spot)} if each.get("traded", True) else {}
+        yield f"  - {_flow(each | shorts)}", ""
     yield f"features: {{bar_s: {fitted.bar_s}, ema_fast: {fast}, ema_slow: {slow}}}", "bar in seconds, averages in bars"
     checked = {"crash_move_pct": fitted.crash_move_pct} if fitted.crash_move_pct else {}
     yield f"text: {_flow({'keys': fitted.keys} | checked)}", "use only texts about these; [] uses all"
@@ -146,21 +155,21 @@ def _voters(*, has_texts: bool) -> Iterator[Line]:
     yield HOSTED_EXAMPLE, ""
     who = "who votes" if has_texts else "there are no texts, so one voter decides on prices"
     yield f"analysts: {_flow({'models': asked})}", who
-    yield f"consensus: {{agree: {len(asked) // 2 + 1}}}", "votes needed for a signal"
+    consensus = {"agree": len(asked) // 2 + 1, "min_confidence": 0.2, "disagreement_alert_min": 60}
+    yield f"consensus: {_flow(consensus)}", "votes needed for a signal"
 
 
 def _limits(fitted: Fitted, *, has_portfolio: bool) -> Iterator[Line]:
-    yield "risk:", "in percent of equity"
-    if has_portfolio:
-        yield f"  max_orders_per_day: {max(100, 2 * len(fitted.instruments))}", "entries; enough for two rebalances"
-    else:
-        yield "  order_pct: 20.0", "size of a trade with full conviction"
-    yield f"  max_position_pct: {100.0 if has_portfolio else 25.0}", "per instrument"
-    yield f"  max_exposure_pct: {100.0 if has_portfolio else 50.0}", "all positions together"
-    breakers = {"max_drawdown_pct": 20.0, "max_daily_loss_pct": 2.0, "flash_move_pct": fitted.flash_move_pct}
-    yield f"breakers: {_flow(breakers)}", "block entries; null is off"
-    costs = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}
-    yield f"venue: {_flow(costs)}", "simulated costs"
+    limits = suggested_limits(len(fitted.instruments), fitted.flash_move_pct, has_portfolio=has_portfolio)
+    breakers = limits["breakers"] | {"max_failed_votes": 20, "max_rolling_loss_pct": 5.0}
+    if fitted.bar_s < 60 * LONG_BAR_MIN:  # a long bar does not show a move of five minutes
+        breakers["max_move_pct"] = 10.0
+    named = [f"{name}: {value}" for name, value in breakers.items()]
+    yield "risk:", "size and limits, in percent of equity"
+    yield f"  {_flow(limits['risk'])}", ""
+    yield "breakers:", "the book has only these; none blocks an exit"
+    yield f"  {{{', '.join(named[:4])},", ""
+    yield f"   {', '.join(named[4:])}}}", ""
 
 
 def _every_setting(section: Schema, values: dict[str, Any], written: dict[str, Any]) -> Iterator[Line]:

@@ -6,7 +6,7 @@ from collections import Counter
 from copy import deepcopy
 from datetime import UTC, datetime
 from decimal import localcontext
-from math import fsum, isfinite
+from math import fsum, inf, isfinite
 from typing import Any
 
 from msgspec import Struct
@@ -150,7 +150,7 @@ class Portfolio:
         return dict(zip(listed, map(checked, answer), strict=True))
 
     def _targets(self, wants: dict[Holding, Want]) -> list[Target]:
-        symbols, most = self._inputs.symbols, self._desk.book.risk.max_exposure_pct
+        symbols, most = self._inputs.symbols, self._desk.book.risk.max_exposure_pct or inf
         for holding, want in wants.items():
             if wrong := self._wrong_weight(holding, want):
                 raise AnswerError(f"the weight of {symbols[holding.index]} {wrong}")
@@ -170,7 +170,7 @@ class Portfolio:
         return targets
 
     def _wrong_weight(self, holding: Holding, want: Want) -> str:
-        weight, most = want.position, self._desk.book.risk.max_position_pct
+        weight, most = want.position, self._desk.book.risk.max_position_pct or inf
         if not isfinite(weight):
             return f"is {weight}; return a share of equity, or leave the symbol out"
         if want.limit or want.trigger or want.minutes:

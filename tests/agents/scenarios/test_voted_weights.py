@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from benchmarks.pinned import pinned
 from quorum.agents.consensus.weights import agreed, feasible
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered
@@ -60,15 +61,17 @@ def test_three_majorities_do_not_add_up_to_leverage() -> None:
 
 def book_of(**sections: Any) -> Book:
     return parse_book(
-        {
-            "name": "book",
-            "instruments": [{"id": name, "lot_size": "1", "shortable": False} for name in (ETH, BTC)],
-            "strategy": {"rule": "portfolio_vote", "bias_ttl_min": 2},
-            "models": {name: {"kind": "trend"} for name in "abc"},
-            "analysts": {"models": list("abc"), "every_min": 1},
-            "risk": {"max_position_pct": 100, "max_exposure_pct": 100},
-            **sections,
-        }
+        pinned(
+            {
+                "name": "book",
+                "instruments": [{"id": name, "lot_size": "1", "shortable": False} for name in (ETH, BTC)],
+                "strategy": {"rule": "portfolio_vote", "bias_ttl_min": 2},
+                "models": {name: {"kind": "trend"} for name in "abc"},
+                "analysts": {"models": list("abc"), "every_min": 1},
+                "risk": {"max_position_pct": 100, "max_exposure_pct": 100},
+                **sections,
+            }
+        )
     )
 
 

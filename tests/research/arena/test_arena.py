@@ -53,7 +53,7 @@ def book(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     archive(tmp_path / "daily", bars=bars)
     settings = {
         "name": "b",
-        "defaults": "recommended",
+        "risk": {"order_pct": 10},
         "archive": "daily",
         "instruments": [{"id": BTC, "shortable": True}],
         "features": {"bar_s": 86_400, "ema_fast": 2, "ema_slow": 12},

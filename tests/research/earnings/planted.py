@@ -9,6 +9,7 @@ from random import Random
 from typing import Any, NamedTuple
 from unittest.mock import patch
 
+from benchmarks.pinned import pinned
 from quorum.connectors.voters import VOTERS, Answer, Opinion
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -23,23 +24,25 @@ MOVES = [0, *(_random.choice((-1, 1)) * _random.randint(1, 9) for _ in range(32)
 """The change of the price at noon of each day. Nobody is asked about the first."""
 FLIPS = [_random.choice((-1, 1)) for _ in MOVES]
 BAR_NS = 120 * NS_PER_MIN
-BOOK = {
-    "name": "planted",
-    "instruments": [{"id": BTC, "shortable": True}],
-    "features": {"bar_s": 7200, "ema_fast": 2, "ema_slow": 3, "rsi": 2, "atr": 2},
-    "mark_every_min": 360,
-    "models": {
-        "oracle": {"kind": "vader", "latency_ms": 100},
-        "coin": {"kind": "textblob", "latency_ms": 200},
-        "copy": {"kind": "trend", "latency_ms": 300},
-    },
-    "analysts": {"models": ["oracle", "coin", "copy"], "every_min": 1440},
-    "consensus": {"agree": 2},
-    "strategy": {"mode": "consensus", "rule": "none", "bias_ttl_min": 1080, "stop_atr": None, "target_atr": None},
-    "exits": {"max_hold_min": 1080},
-    "risk": {"order_quantity": 1, "scale_by_conviction": False, "max_price_age_s": 86_400},
-    "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0, "max_volume_pct": None},
-}
+BOOK = pinned(
+    {
+        "name": "planted",
+        "instruments": [{"id": BTC, "shortable": True}],
+        "features": {"bar_s": 7200, "ema_fast": 2, "ema_slow": 3, "rsi": 2, "atr": 2},
+        "mark_every_min": 360,
+        "models": {
+            "oracle": {"kind": "vader", "latency_ms": 100},
+            "coin": {"kind": "textblob", "latency_ms": 200},
+            "copy": {"kind": "trend", "latency_ms": 300},
+        },
+        "analysts": {"models": ["oracle", "coin", "copy"], "every_min": 1440},
+        "consensus": {"agree": 2},
+        "strategy": {"mode": "consensus", "rule": "none", "bias_ttl_min": 1080, "stop_atr": None, "target_atr": None},
+        "exits": {"max_hold_min": 1080},
+        "risk": {"order_quantity": 1, "scale_by_conviction": False, "max_price_age_s": 86_400},
+        "venue": {"maker_bps": 0, "taker_bps": 0, "slippage_bps": 0, "max_volume_pct": None},
+    }
+)
 
 
 class Planted(NamedTuple):

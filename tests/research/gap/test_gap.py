@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from benchmarks.pinned import pinned
 from quorum.connectors.files.code import read_code
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
@@ -52,7 +53,7 @@ def book_with(**changes: Any) -> Book:
         "strategy": {"mode": "advisory", "stop_atr": 2.0, "target_atr": 4.0},
         "risk": {"max_order_delay_s": 600},
     }
-    return parse_book(settings | changes)
+    return parse_book(pinned(settings | changes))
 
 
 VOTING = {

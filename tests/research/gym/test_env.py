@@ -16,6 +16,7 @@ from gymnasium.utils.env_checker import check_env, data_equivalence
 
 import quorum
 import quorum.gym
+from benchmarks.pinned import pinned
 from examples.policy import main as train_example
 from quorum.replay.synthetic import Scenario, write_archive
 from quorum.reports.pages.compare import Finished
@@ -27,13 +28,15 @@ pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 DISCRETE, CONTINUOUS = "quorum/Trading-v0", "quorum/TradingContinuous-v0"
 SHORT, FLAT, LONG = range(3)
 BTC = {"id": "BTC/USD@synthetic", "lot_size": "0.0001", "shortable": True}
-BOOK = {
-    "name": "gym",
-    "archive": str(commands.EXAMPLES / "archive"),
-    "cash": 100_000,
-    "instruments": [BTC],
-    "text": {"keys": ["BTC"]},
-}
+BOOK = pinned(
+    {
+        "name": "gym",
+        "archive": str(commands.EXAMPLES / "archive"),
+        "cash": 100_000,
+        "instruments": [BTC],
+        "text": {"keys": ["BTC"]},
+    }
+)
 NOON = "2024-01-01T12:00"
 RULE = """
 from quorum import rule

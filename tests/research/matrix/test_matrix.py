@@ -15,6 +15,7 @@ import numpy as np
 import pyarrow.parquet as pq
 import pytest
 
+from benchmarks.pinned import pinned
 from benchmarks.stubmodel import stub_model
 from quorum.cli.backtest import matrix as command
 from quorum.display.formats import day, percent
@@ -29,13 +30,15 @@ from tests.cli.commands import EXAMPLES, quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 from tests.replay.cassettes import model
 
-BOOK: dict[str, Any] = {
-    "name": "lab",
-    "archive": "archive",
-    "instruments": [{"id": BTC}],
-    "features": {"ema_fast": 3, "ema_slow": 12},
-    "venue": {"max_volume_pct": None},
-}
+BOOK: dict[str, Any] = pinned(
+    {
+        "name": "lab",
+        "archive": "archive",
+        "instruments": [{"id": BTC}],
+        "features": {"ema_fast": 3, "ema_slow": 12},
+        "venue": {"max_volume_pct": None},
+    }
+)
 SIZES = {"risk.order_pct": [1, 5]}
 DAILY = {"method": "walk_forward", "train_days": 1, "test_days": 1}
 SEARCH = {"trials": 12, "parameters": {"risk.order_pct": {"low": 1.0, "high": 9}, "features.ema_fast": [2, 4, 6]}}

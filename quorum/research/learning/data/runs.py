@@ -110,7 +110,9 @@ def round_trip_bps(book: Book, instrument: Instrument, price: float) -> float:
     costs, unit = book.venue.at(instrument.id), abs(price) * float(instrument.multiplier)
     bps = costs.in_bps(instrument, price, 1) + costs.in_bps(instrument, price, -1) + 2 * book.venue.slippage_bps
     cash = 0.0 if book.conversions.get(instrument.quoted_in) else float(book.cash)
-    notional = float(book.risk.order_quantity or 0) * unit or cash * book.risk.order_pct / 100
+    notional = (
+        float(book.risk.order_quantity or 0) * unit or cash * (book.risk.order_pct or 100 / len(book.instruments)) / 100
+    )
     if not (notional and unit):
         return bps
     commission_bps = costs.taker_bps + 10_000 * float(costs.per_unit(instrument)) / unit

@@ -1,0 +1,57 @@
+"""The size and the limits that a book must state before it trades real money. Null counts as stated."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import sqrt
+from typing import Any
+
+from quorum.schemas.book.book import Book
+
+_ALTERNATIVES = {"order_pct": "order_quantity", "flash_move_pct": "max_move_pct"}
+"""Settings that may take the place of a required one, if they have a value."""
+
+
+def suggested_limits(instruments: int, flash_move_pct: float, *, has_portfolio: bool) -> dict[str, dict[str, float]]:
+    """Return each required setting with a value to start from, by section. A portfolio's weights are its size."""
+    sizes = {"order_pct": 20.0, "max_position_pct": 25.0, "max_exposure_pct": 50.0}
+    if has_portfolio:
+        sizes = {"max_position_pct": 100.0, "max_exposure_pct": 100.0}
+    return {
+        "risk": {**sizes, "max_orders_per_day": max(100, 2 * instruments)},
+        "breakers": {
+            "max_drawdown_pct": 20.0,
+            "max_daily_loss_pct": 2.0,
+            "flash_move_pct": flash_move_pct,
+            "max_losing_streak": 8,
+            "max_rejected_orders_pct": 25.0,
+        },
+    }
+
+
+def rare_move_pct(bar_s: int) -> float:
+    """Return a bar's move, in %, that is rare even for a coin: 5 in a minute, 14 in an hour, 31 in a day.
+
+    It is not measured in the data, because later bars would then decide which earlier entries are blocked.
+    """
+    return float(round(5 * sqrt(sqrt(bar_s / 60))))
+
+
+def unstated_limits(written: Mapping[str, Any], book: Book) -> dict[str, float]:
+    """Return a suggestion, by dotted path, for each required setting that the `written` form of a book leaves out."""
+    limits = suggested_limits(
+        len(book.instruments), rare_move_pct(book.features.bar_s), has_portfolio=book.has_portfolio
+    )
+    risk = limits["risk"]  # a suggestion leaves room for the sizes that are stated
+    risk["max_position_pct"] = book.risk.max_position_pct or max(risk["max_position_pct"], book.risk.order_pct or 0)
+    risk["max_exposure_pct"] = max(risk["max_exposure_pct"], risk["max_position_pct"])
+    return {
+        f"{section}.{name}": value
+        for section, values in limits.items()
+        for name, value in values.items()
+        if not _is_stated(name, written.get(section, {}))
+    }
+
+
+def _is_stated(name: str, section: Mapping[str, object]) -> bool:
+    return name in section or section.get(_ALTERNATIVES.get(name, name)) is not None

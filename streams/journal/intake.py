@@ -203,6 +203,8 @@ class Intake:
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
             if books and type(event) in self._ticked_at:
                 self._keep_in_order(event, record.timestamp_ms * NS_PER_MS)
+            elif type(event) is BarClosed:
+                self._allow_answer(books)
             elif record.topic in TARGET_TOPICS:
                 self._admit_targets(event, record.topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
@@ -262,6 +264,12 @@ class Intake:
             raise _refused(event, "book", f"{book} gets over {TARGETS_PER_S} answers a second; send one for each bar")
         self._bursts[topic, book] = written_at, burst + 1
 
+    def _allow_answer(self, books: Iterable[str]) -> None:
+        """Let the books' hosts give one more answer. Each must answer every bar, however many instruments it has."""
+        for book in books:
+            if found := self._bursts.get((TARGETS, book)):
+                self._bursts[TARGETS, book] = found[0], found[1] - 1
+
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
         is_same = self._accepted.get(name, 0) in (0, hash(record.value))
@@ -306,6 +314,8 @@ def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Boo
         raise RefusedError("BookChangeRequested", "settings", f"no book can run with them: {error}", event.id) from None
     if book.name != name:
         raise RefusedError("BookChangeRequested", "settings", f"are those of {book.name}, not of {name}", event.id)
+    if book.execution.at == "same_close":
+        raise _refused(event, "settings", "only a backtest can trade at `same_close`; set execution.at to `close`")
     if book.has_real_money and (unstated := unstated_limits(msgspec.json.decode(event.settings), book)):
         reason = f"a book with real money must state {', '.join(unstated)}; null turns a limit off"
         raise RefusedError("BookChangeRequested", "settings", reason, event.id)

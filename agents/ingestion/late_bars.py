@@ -30,7 +30,7 @@ def is_bar_due(desk: Desk, holding: Holding) -> bool:
 def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
     """Return whether a live feed owes a bar of one of these instruments: by the clock, or because another has come.
 
-    Nobody waits for a feed that has missed the bar before, too.
+    Nobody waits for a feed that has missed the bar before, too, or whose last bar has only just ended.
     """
     ended_at, observed_at = desk.live_bar
     if not ended_at:
@@ -39,7 +39,9 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
     for holding in map(desk.holdings.__getitem__, instruments):
         market, age = holding.market, holding.clock.age
         is_alive = market.bar_delay and age(market.priced_at, desk.now) < 2 * bar_ns
-        if is_alive and (is_bar_due(desk, holding) or (has_just_come and age(market.priced_at, ended_at) > 0)):
+        if not is_alive or desk.now - market.priced_at < grace_ns(_length_ns(holding) // NS_PER_S):
+            continue
+        if is_bar_due(desk, holding) or (has_just_come and age(market.priced_at, ended_at) > 0):
             return True
     return False
 
@@ -53,9 +55,14 @@ def are_fills_due(desk: Desk) -> bool:
     if not ended_at or len(desk.active) <= 1:
         return False
     for holding in map(desk.holdings.__getitem__, desk.active):
-        row, orders = holding.market.row, holding.orders.working.values()
-        length_ns = int(row[5][-1]) if row and row[0] == BAR else 0
+        length_ns, orders = _length_ns(holding), holding.orders.working.values()
         ages = (holding.clock.age(x.placed_at, ended_at) for x in orders if not (x.terms.limit or x.terms.trigger))
         if any(0 < age <= length_ns for age in ages) and desk.now - observed_at < grace_ns(length_ns // NS_PER_S):
             return True
     return False
+
+
+def _length_ns(holding: Holding) -> int:
+    """Return the length of the bar that gave an instrument's last price; 0 if that was a tick."""
+    row = holding.market.row
+    return int(row[5][-1]) if row and row[0] == BAR else 0

@@ -82,3 +82,10 @@ def test_a_hedge_is_judged_once_the_fills_after_its_bars_are_in(step: int, price
         scene.send(late(2, seconds, price, order.key), fill)
     scene.send(clock(2.05))
     assert bool(all_of(BreakerTripped, scene.emitted)) == (prices[0] != prices[1])
+
+
+def test_a_bar_that_is_dated_a_moment_before_another_is_not_awaited_again() -> None:
+    keys = LISTINGS[::2]
+    scene = Scene(rule_book(rule_file("return LONG"), keys))
+    scene.send(late(1, 0.2, 100.0, keys[0]), replace(late(1, 0.3, 100.0, keys[1]), occurred_at=at(1.001)))
+    assert [each.key for each in all_of(OrderRequested, scene.emitted)] == keys

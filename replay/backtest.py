@@ -25,6 +25,7 @@ from quorum.runtime.garbage_collection import gc_paused
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.market import DEPTH_IMBALANCE
 from quorum.storage.log import JOURNAL, Log, NoLog
@@ -46,11 +47,13 @@ class Data(NamedTuple):
     """Earlier market data on which indicators warm up. With None, they start cold."""
     passages: Path | None = None
     """A run whose journal stands in for the book's documents."""
+    archive: Archive | None = None
+    """Where the frames and inputs come from, so that they can be read twice without being kept in memory."""
 
     @classmethod
     def streamed(cls, book: Book, archive: Archive, past: Past, passages: Path | None = None) -> Data:
         """Return an archive's data for one backtest, which reads it as it goes."""
-        return cls(_frames(archive, book.features.bar_s), archived_inputs(archive), past, passages)
+        return cls(_frames(archive, book.features.bar_s), archived_inputs(archive), past, passages, archive)
 
 
 def _frames(archive: Archive, bar_s: int) -> Iterator[Frame]:
@@ -109,12 +112,24 @@ class Backtest(Engine):
 
     def __iter__(self) -> Iterator[Frame]:
         """Replay the data. Raises StoppedError if an agent fails."""
+        self.foresee()
         frames, inputs, *_ = self._data
         try:
             yield from self.run(self._with_series(frames), inputs)
         finally:
             if isinstance(inputs, Generator):  # prices may end before the texts do
                 inputs.close()
+
+    def foresee(self) -> None:
+        """Let a strategy over columns answer all the data in one call. Raises QuorumError if it looks ahead."""
+        reader, data = self.strategy.strategy if isinstance(self.strategy, Host) else None, self._data
+        if not (reader and reader.columns) or reader.columns.foreseen:
+            return
+        if data.archive:
+            reader.columns.foresee(self._with_series(data.archive.frames()), data.archive.corporate_actions())
+        else:
+            self._data = data = data._replace(frames=list(data.frames), inputs=list(data.inputs))
+            reader.columns.foresee(self._with_series(data.frames), [x for x in data.inputs if type(x) is ActionTaken])
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
@@ -144,6 +159,11 @@ class Backtest(Engine):
             pause = int((times[1:] - times[:-1]).max(initial=0))
             if pause and self.now - times[-1] > 2 * max(pause, self.desk.book.features.bar_s * NS_PER_S):
                 yield name, int(times[-1])
+
+    def missed_series(self) -> dict[str, int]:
+        """Return each series that has just missed a rebalance, with the time of the first such one in ns."""
+        reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
+        return reader.inputs.published.missed if reader else {}
 
     def complete(self) -> None:
         """Replay all the data, with garbage collection paused."""

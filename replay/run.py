@@ -179,10 +179,15 @@ class Run:
 
 
 def run_facts(
-    engine: Backtest, gateway: ReplayGateway, source: Archive, ended: dict[str, int] | None = None
+    engine: Backtest,
+    gateway: ReplayGateway,
+    source: Archive,
+    ended: dict[str, int] | None = None,
+    missed: dict[str, int] | None = None,
 ) -> dict[str, object]:
-    """Return the inputs of a completed replay. `ended` are the ended series of a strategy that was not run."""
+    """Return the inputs of a completed replay. `ended` and `missed` are such series of a strategy that was not run."""
     ended = (ended or {}) | dict(engine.ended_series())
+    missed = (missed or {}) | engine.missed_series()
     refused = Counter(source.refused) + Counter(duplicate=source.contradicting)
     return {
         "market_events": engine.rows,
@@ -190,6 +195,7 @@ def run_facts(
         "fill_doubt": round(engine.exchange.doubt, 8),
         **engine.exchange.lacking_data,
         **({"ended_series": ended} if ended else {}),
+        **({"missed_series": missed} if missed else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "duplicates_dropped": source.dropped,

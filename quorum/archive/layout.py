@@ -125,6 +125,11 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
     return [key for key, _ in files]
 
 
+def encoded_rows(kind: str, table: pa.Table) -> bytes:
+    """Return rows as `write` takes them in one file, which belongs at the top of its topic's folder."""
+    return encoded(_sorted(kind, _conform(kind, table)))
+
+
 def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
     """Delete the files of a source except those in `keep`."""
     store, name = FolderStore(root), f"/{kind}-{source_digest(source)}.parquet"

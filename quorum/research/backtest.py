@@ -5,28 +5,28 @@ from __future__ import annotations
 import warnings
 from collections.abc import Iterable, Mapping
 from datetime import date
-from decimal import Decimal
 from hashlib import sha256
 from os import fspath
 from pathlib import Path
-from typing import Literal
+from shutil import rmtree
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from quorum.agents.series.define import Definition
+from quorum.agents.series.define import Function
 from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
-from quorum.research.books import BookLike, Location, changed_settings, plain
+from quorum.research.alternatives import FOLLOWERS, build_alternative, read_vary, suffix_of
+from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.comparison import Sweep
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, run_sweep
 from quorum.research.run import Run
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import Scalar
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import build_book
+from quorum.storage.book.files import build_book, parse_settings
 from quorum.storage.time_span import parse_span
 
 
@@ -40,8 +40,9 @@ def replay(
     *,
     bars: object = None,
     signal: object = None,
+    weights: object = None,
     series: Mapping[str, object] | None = None,
-    rule: Location | Definition | None = None,
+    rule: Location | Function | None = None,
     params: Mapping[str, float] | None = None,
     archive: Location | None = None,
     start: str | date | None = None,
@@ -50,17 +51,21 @@ def replay(
     cassette: Location | None = None,
     out: Location | None = None,
     log: Literal["full", "decisions"] = "full",
-    report: bool = True,
+    report: bool | None = None,
     **changes: object,
 ) -> Run:
     """Backtest a book and return the run: `quorum.replay("btc.yaml", cash=50_000, risk={"order_pct": 5})`.
 
     Args:
         book: Path of a BOOK.yaml, or a dict with the same settings. Default: one that is fitted to `bars`.
-        bars: A frame of pandas, polars or Arrow to replay in place of an archive. It is saved in runs/data-DIGEST.
-        signal: The position to hold after each row of `bars`, from -1 to 1: a column, or its name.
-        series: Numbers for the rule's `series`, by name: each like `signal`, or a frame with its own times.
-        rule: A function, a file relative to the working directory, or a rule of the library. Default: the book's.
+        bars: Prices to replay in place of an archive, from pandas, Polars or Arrow: one frame, a dict of frames by
+            symbol, yfinance's columns, or a table of closes. They are saved in runs/data-DIGEST. See docs/frames.md.
+        signal: The position to hold once the bar of each label has closed, from -1 to 1: a column, its name in
+            `bars`, or a frame with a column for each symbol. NaN changes nothing.
+        weights: Shares of equity, with a column for each symbol. Each row is a rebalance once its bar has closed.
+        series: Numbers for the rule's `series`, by name. They count from their `known_at`, or the end of their day.
+        rule: A function of `bar, last`, of `day` or of a frame; a file relative to the working directory; or a rule
+            of the library. Default: the book's.
         params: Values for the rule's parameters, which a book has under `strategy.with`.
         archive: Market data and texts: folder, file or s3://BUCKET/PREFIX. Default: the book's.
         start: A date or time; UTC unless it has a time zone.
@@ -69,7 +74,7 @@ def replay(
         cassette: Folder of recorded model calls. Missing answers are asked, within the budget, and saved.
         out: Folder of the run. Default: runs/NAME-DIGEST, which only the same book and options replace.
         log: "decisions" omits questions and answers. It is faster, but cannot be audited.
-        report: Whether to write report.html.
+        report: Whether to write report.html. Default: unless `bars` are given, since a run displays itself.
         **changes: Settings that replace the book's. A dict changes only the settings that it names.
 
     Raises:
@@ -78,35 +83,34 @@ def replay(
     """
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
-    if bars is not None or signal is not None or series:
-        if bars is None or archive is not None:
-            raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
-        from quorum.research.frames import SIGNAL_RULE, Frames  # noqa: PLC0415 - loads the importers
-
-        frames, rule = Frames(bars, series or {}, signal), rule or (None if signal is None else SIGNAL_RULE)
-        book, archive = frames.stored(
-            book, lambda given, place: build_book(*changed_settings(given, rule, params, changes, place))
-        )
-        _warn(frames.losses)
-    data, path = changed_settings(book, rule, params, changes, archive)
+    data, path, archive, caveats, zone = _prepared(
+        book, rule, params, changes, archive, _Given(bars, _followed(signal, weights), series or {})
+    )
+    _warn(caveats)
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
+    report = bars is None if report is None else report
     running = Replay(built, Settings(**msgspec.structs.asdict(sources), out=folder, log=log, report=report))
     _warn(running.cautions())
-    if run_with_progress(running).interrupted:
+    if (ended := run_with_progress(running)).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")
-    run = Run(folder)
+    run = Run(_renamed(folder, built.name, ended.log_sha256) if out is None and callable(rule) else folder, zone)
     _warn((*running.unanswered, *run.caveats))
+    run.caveats = (*caveats, *run.caveats)
     return run
 
 
 @keys_restored()
 def sweep(
-    book: BookLike,
-    vary: Mapping[str, Iterable[object]],
+    book: BookLike | None = None,
+    vary: Mapping[str, object] | None = None,
     *,
-    rule: Location | Definition | None = None,
+    bars: object = None,
+    signal: object = None,
+    weights: object = None,
+    series: Mapping[str, object] | None = None,
+    rule: Location | Function | None = None,
     params: Mapping[str, float] | None = None,
     archive: Location | None = None,
     start: str | date | None = None,
@@ -119,36 +123,89 @@ def sweep(
 ) -> Sweep:
     """Replay a book under every combination of values: `quorum.sweep("btc.yaml", {"risk.order_pct": [5, 10]})`.
 
-    `vary` has the values to try, by their path in the book. Each of the `workers` processes loads the archive into
-    memory. The other arguments and the errors are those of `quorum.replay`; `changes` apply to all combinations.
+    `vary` has the values to try, by their path in the book or by the name of a rule's parameter. Under "signal" or
+    "weights" it has alternatives for that argument: a dict by name, or a frame with a signal in each column.
+    Each of the `workers` processes loads the archive into memory. The other arguments and the errors are those of
+    `quorum.replay`; `changes` apply to all combinations.
     """
     if workers < 1:
         raise BookError(f"workers cannot be {workers}; use 1 or more")
-    workers = 1 if isinstance(rule, Definition) else workers  # a function exists only in this process
-    varied = _varied(vary)
+    workers = 1 if callable(rule) else workers  # a function exists only in this process
+    if vary is None and bars is not None and isinstance(book, Mapping):
+        book, vary = None, book
+    varied, alternatives = read_vary(vary)
     settings = settings_of(varied)
-    data, path = changed_settings(book, rule, params, changes, archive)
+    followed = _followed(signal, weights)
+    followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
+    data, path, archive, caveats, _ = _prepared(
+        book, rule, params, changes, archive, _Given(bars, followed, series or {})
+    )
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(f"{built.name}-sweep", built, sources, varied) if out is None else Path(out)
-    outcomes, verdict = run_sweep(data, path, settings, sources, folder, workers)
+    outcomes, verdict = run_sweep(data, path, settings, sources, folder, workers, build_alternative)
     if len(outcomes) < len(settings):
         raise KeyboardInterrupt(f"{len(outcomes)} of {len(settings)} settings are complete, in {folder / TABLE}")
+    if out is None and callable(rule):
+        folder = _renamed(folder, f"{built.name}-sweep", (folder / TABLE).read_bytes())
     swept = Sweep(folder, outcomes, verdict)
+    swept.caveats = (*caveats, *swept.caveats)
     _warn(swept.caveats)
     return swept
 
 
-def _varied(vary: object) -> dict[str, list[Scalar]]:
-    if not isinstance(vary, Mapping) or not vary:
-        raise BookError('vary must be a dict of settings and their values, such as {"risk.order_pct": [5, 10]}')
-    varied = {}
-    for place, given in vary.items():
-        values = plain(list(given)) if isinstance(given, Iterable) and not isinstance(given, str | Mapping) else []
-        varied[place] = [float(value) if isinstance(value, Decimal) else value for value in values]
-        if not values or not all(isinstance(value, Scalar) for value in varied[place]):
-            raise BookError(f'vary: {place} needs a list of numbers or strings, as in {{"risk.order_pct": [5, 10]}}')
-    return varied
+class _Given(NamedTuple):
+    """The frames of a call."""
+
+    bars: object
+    followed: list[tuple[str, dict[str, object]]]
+    """Each of `signal` and `weights` that was passed, with its alternatives by the suffix of their series."""
+    series: Mapping[str, object]
+
+
+class _Prepared(NamedTuple):
+    """A book's settings, the path of its file, its archive, and what is known of the frames in that."""
+
+    settings: dict[str, Any]
+    path: Path
+    archive: Location | None
+    caveats: list[str]
+    zone: str | None
+
+
+def _followed(signal: object, weights: object) -> list[tuple[str, dict[str, object]]]:
+    return [(kind, {"": each}) for kind, each in (("signal", signal), ("weights", weights)) if each is not None]
+
+
+def _prepared(
+    book: BookLike | None,
+    rule: object,
+    params: object,
+    changes: Mapping[str, object],
+    archive: Location | None,
+    given: _Given,
+) -> _Prepared:
+    """Save any frames. Return what to replay."""
+    if given.bars is None and not (given.followed or given.series):
+        return _Prepared(*changed_settings(book, rule, params, changes, archive), archive, [], None)
+    if given.bars is None or archive is not None:
+        raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
+    if len(given.followed) + (rule is not None) > 1:
+        raise BookError("pass only one of signal, weights and rule; a rule reads other numbers from `series`")
+    from quorum.research.frames.archive import Frames  # noqa: PLC0415 - loads the importers
+
+    rule = FOLLOWERS[given.followed[0][0]] if given.followed else rule
+    frames = Frames(
+        given.bars, book, lambda own, place: parse_settings(*changed_settings(own, rule, params, changes, place))
+    )
+    for kind, alternatives in given.followed:
+        for suffix, each in alternatives.items():
+            (frames.add_signal if kind == "signal" else frames.add_weights)(each, suffix)
+    frames.add_series(given.series)
+    archive = frames.saved()
+    return _Prepared(
+        *changed_settings(frames.book, rule, params, changes, archive), archive, frames.caveats, frames.zone
+    )
 
 
 def sources_of(
@@ -172,6 +229,13 @@ def sources_of(
 def _folder(name: str, *inputs: object) -> Path:
     """Return a folder that depends on the inputs: variants of a book stay apart, and a repeated call adds none."""
     return Path("runs") / f"{name}-{sha256(msgspec.json.encode(inputs, enc_hook=str)).hexdigest()[:10]}"
+
+
+def _renamed(folder: Path, name: str, result: object) -> Path:
+    """Move a folder to one that also depends on its result. A function may read what its text does not show."""
+    if (new := _folder(name, folder, result)).exists():
+        rmtree(new)
+    return folder.rename(new)
 
 
 def _warn(sentences: Iterable[str]) -> None:

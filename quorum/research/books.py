@@ -9,7 +9,6 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.series.define import Definition
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
@@ -63,11 +62,11 @@ def without_votes(settings: dict[str, Any], rule: Code | str) -> dict[str, Any]:
 
 def _with_rule(strategy: object, rule: object, folder: Path) -> object:
     """Return a book's `strategy` with this rule. Its `with` stays only if it was written for the same rule."""
-    if not isinstance(rule, str | PathLike | Definition):
-        raise BookError("rule must be a function marked with @rule or @portfolio, a .py file, or a rule of the library")
+    if not (isinstance(rule, str | PathLike) or callable(rule)):
+        raise BookError("rule must be a function, a .py file, or a rule of the library")
     if not isinstance(strategy, dict):  # refused when the book is built
         return strategy
-    named = code_of(rule) if isinstance(rule, Definition) else _located(fspath(rule), Path())
+    named = code_of(rule) if callable(rule) else _located(fspath(rule), Path())
     is_same = named == _located(str(strategy.get("rule")), folder)
     return {name: value for name, value in strategy.items() if is_same or name != "with"} | {"rule": named}
 

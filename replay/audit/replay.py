@@ -66,6 +66,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     duplicates_dropped: int
     unmodeled: dict[str, dict[str, list[int]]] = {}
     ended_series: dict[str, int] = {}
+    missed_series: dict[str, int] = {}
     warm_up: WarmUp | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
@@ -287,14 +288,16 @@ class Repeated:
 
     def _check_figures(self, stated: Stated, log_sha256: str, *, archive_changed: bool) -> tuple[str, ...]:
         """Rebuild the run's figures from what is proven, and from the few facts that only its summary contains."""
-        ended = {} if self._runs_code else stated.run.ended_series
-        facts = run_facts(self._engine, self._gateway, self._source, ended)
+        ended, missed = ({}, {}) if self._runs_code else (stated.run.ended_series, stated.run.missed_series)
+        facts = run_facts(self._engine, self._gateway, self._source, ended, missed)
         facts = self._with_archive(facts, stated.run, has_changed=archive_changed)
         if warm_up := stated.run.warm_up:
             is_enough = self._engine.warmed if self._runs_code else warm_up.is_enough
             facts["warm_up"] = msgspec.to_builtins(replace(warm_up, is_enough=is_enough))
-        if not self._runs_code and (warm_up or ended):
-            self._trusted.append("whether the strategy had enough earlier data, and which of its series ended early")
+        if not self._runs_code and (warm_up or ended or missed):
+            self._trusted.append(
+                "whether the strategy had enough earlier data, and which of its series ended early or came late"
+            )
         coverage = self._gateway.covered(stated.run.coverage)
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")

@@ -1,16 +1,25 @@
-"""Frames of pandas and polars as bars, signals and series."""
+"""Frames of pandas and Polars as bars, signals, weights and series, beside plain loops and backtesting.py."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from math import trunc
 from pathlib import Path
+from typing import Any
 
+import numpy as np
 import pytest
 
 import quorum as api
-from tests.research.test_frames import WANTED, check_signal, week
+from tests.research.test_frames import FREE, WANTED, check_signal, week
 
-pd, pl = (pytest.importorskip(name, reason="run `make crosscheck`") for name in ("pandas", "polars"))
+pd, pl, backtesting = (
+    pytest.importorskip(x, reason="run `make crosscheck`") for x in ("pandas", "polars", "backtesting")
+)
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
+DAYS = pd.bdate_range("2023-03-01", "2023-06-09", freq="C", holidays=["2023-04-07", "2023-05-29"], name="Date")
+NEW_YORK = "America/New_York"
+Fill = tuple[str, float, float]
 
 
 @pytest.fixture(autouse=True)
@@ -18,7 +27,43 @@ def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
-@pytest.mark.parametrize("zone", [None, "America/New_York"])
+def stock(seed: int, index: Any = DAYS) -> Any:
+    prices = (50 * np.exp(np.random.default_rng(seed).normal(0, 0.01, 2 * len(index)).cumsum())).round(2).reshape(-1, 2)
+    columns = {"Open": prices[:, 0], "High": prices.max(axis=1), "Low": prices.min(axis=1), "Close": prices[:, 1]}
+    return pd.DataFrame(columns | {"Volume": 10**6}, index)
+
+
+ONE = stock(0)
+UP = ONE.Close.gt(ONE.Close.rolling(5).mean())
+STOCKS = {"AAA": ONE, "KEY": stock(1), "T": stock(2)[30:]}
+YAHOO = pd.concat(STOCKS, axis=1, names=["Ticker", "Price"], sort=True).swaplevel(axis=1)
+LONG = pd.concat(STOCKS, names=["symbol"]).reset_index()
+ROWS = [[0.6, 0.4, np.nan], [0.6, 0.4, np.nan], [np.nan] * 3, [1.5, -0.7, 0.3], [np.nan, 0.2, -0.5]]
+WEIGHTS = pd.DataFrame(ROWS, DAYS[[3, 20, 25, 40, 55]], list(STOCKS))
+
+
+def fills(**arguments: Any) -> list[Fill]:
+    """Return the symbol, the price and the signed quantity of each trade. A reversal counts as one."""
+    rows = api.replay(**FREE | arguments).fills.to_pandas()
+    signed = rows.quantity.abs().where(rows.action.str.lower() == "buy", -rows.quantity.abs())
+    sums = signed.groupby([rows.timestamp.dt.date, rows.instrument.str.partition("@")[0], rows.price]).sum()
+    return [(symbol, price, round(quantity, 4)) for (_, symbol, price), quantity in sums.items()]
+
+
+def rebalanced(weights: Any, opens: Any = YAHOO.Open, lots: int = 1) -> list[Fill]:
+    """Size at each row's close, and trade at the next open."""
+    cash, held, done = 100_000.0, dict.fromkeys(weights, 0.0), []
+    for day, row in weights.dropna(how="all").fillna(0).iterrows():
+        closes, prices = YAHOO.Close[:day].iloc[-1].dropna(), opens[opens.index > day].iloc[0]
+        equity = cash + sum(held[symbol] * close for symbol, close in closes.items())
+        for symbol, close in closes.items():
+            if change := round(trunc(row[symbol] * equity / close * lots) / lots - held[symbol], 4):
+                cash, held[symbol] = cash - change * prices[symbol], held[symbol] + change
+                done.append((symbol, prices[symbol], change))
+    return done
+
+
+@pytest.mark.parametrize("zone", [None, NEW_YORK])
 def test_pandas_has_its_times_in_the_index(zone: str | None) -> None:
     check_signal(None, pd.DataFrame(week() | WANTED).set_index("Date").rename_axis(None).tz_localize(zone))
 
@@ -28,10 +73,137 @@ def test_polars_may_have_several_symbols() -> None:
     check_signal(None, pl.concat([frame, frame.with_columns(symbol=pl.lit("A"), wanted=pl.col("wanted") * 0)]))
 
 
-def test_a_column_with_another_index_is_never_matched_by_position() -> None:
-    frame = pd.DataFrame(week()).set_index("Date")
-    up = (frame.Close > 100.3)[::-1]
-    with pytest.raises(api.QuorumError, match="the index of bars"):
-        api.replay(bars=frame, signal=up)
-    run = api.replay(bars=frame, rule="follow_signal", series={"signal": up}, report=False)
-    assert run.fills.column("price").to_pylist() == pytest.approx([100.625], abs=0.03)
+SIGNALS: dict[str, Callable[[], tuple[Any, Any]]] = {
+    "booleans": lambda: (ONE, UP),
+    "reversed": lambda: (ONE, UP[::-1]),
+    "only changes": lambda: (ONE, UP[UP.ne(UP.shift())]),
+    "NaN between changes": lambda: (ONE, UP.where(UP.ne(UP.shift()))),
+    "array": lambda: (ONE[::-1], UP.to_numpy()[::-1]),
+    "name": lambda: (ONE.assign(Up=UP), "Up"),
+    "row numbers": lambda: (ONE.reset_index(), UP.reset_index(drop=True)[2:]),
+    "dates as text": lambda: (ONE.set_axis(DAYS.astype(str)), UP.set_axis(DAYS.astype(str))[2:]),
+    "one has a zone": lambda: (ONE.tz_localize(NEW_YORK), UP),
+    "midnights in UTC": lambda: (ONE.tz_localize(NEW_YORK).tz_convert("UTC"), UP.tz_localize(NEW_YORK)[1:]),
+    "yfinance": lambda: (pd.concat({"SPY": ONE}, axis=1).swaplevel(axis=1), UP.to_frame("SPY")),
+    "polars": lambda: (pl.from_pandas(ONE.reset_index()).lazy(), pl.from_pandas(UP[2:].reset_index())),
+}
+
+
+@pytest.mark.filterwarnings("ignore:Some trades remain open", "ignore:DatetimeIndex.dayofweek")
+@pytest.mark.parametrize("shape", SIGNALS)
+def test_a_signal_of_any_shape_ends_as_in_backtesting_py(shape: str) -> None:
+    def step(self: Any) -> None:
+        if not UP[self.data.index[-1]]:
+            self.position.close()
+        elif not self.position:
+            self.buy(size=int(self.equity / self.data.Close[-1]))
+
+    follower = type("Follower", (backtesting.Strategy,), {"init": lambda _: None, "next": step})
+    theirs = backtesting.Backtest(ONE, follower, cash=100_000, margin=0.5).run()
+    bars, signal = SIGNALS[shape]()
+    assert api.replay(bars=bars, signal=signal, **FREE).summary.end_equity == pytest.approx(
+        theirs["Equity Final [$]"], abs=0.005
+    )
+
+
+PORTFOLIOS: dict[str, Callable[[], tuple[Any, Any]]] = {
+    "dict": lambda: (STOCKS, WEIGHTS),
+    "fields first": lambda: (YAHOO.tz_localize(NEW_YORK), WEIGHTS.reindex(DAYS).tz_localize(NEW_YORK)),
+    "tickers first": lambda: (YAHOO.swaplevel(axis=1), dict(WEIGHTS.items())),
+    "long": lambda: (LONG, WEIGHTS.reset_index().melt("Date", var_name="ticker", value_name="weight")),
+    "two levels of rows": lambda: (pd.concat(STOCKS), WEIGHTS.stack()),
+    "polars": lambda: (
+        {symbol: pl.from_pandas(each.reset_index()) for symbol, each in STOCKS.items()},
+        pl.from_pandas(WEIGHTS.reset_index()).cast({"Date": pl.Date}),
+    ),
+    "categories": lambda: (pl.from_pandas(LONG).cast({"symbol": pl.Categorical}), WEIGHTS),
+}
+
+
+@pytest.mark.parametrize("shape", PORTFOLIOS)
+def test_weights_of_any_shape_trade_as_a_plain_loop_does(shape: str) -> None:
+    bars, weights = PORTFOLIOS[shape]()
+    assert fills(bars=bars, weights=weights) == rebalanced(WEIGHTS)
+
+
+def test_closes_trade_at_the_next_close_or_on_request_at_the_same() -> None:
+    closes = YAHOO.Close
+    assert fills(bars=closes, weights=WEIGHTS) == rebalanced(WEIGHTS, closes, 10_000)
+    same = fills(bars=closes, weights=WEIGHTS, execution={"at": "same_close"})
+    assert same == rebalanced(WEIGHTS, closes.shift(), 10_000)
+    assert fills(bars=closes.AAA, signal=UP)[0][:2] == ("AAA", closes.AAA.shift(-1)[UP].iloc[0])
+
+
+def test_a_month_that_ends_on_a_sunday_trades_on_monday_and_says_so() -> None:
+    weights = (YAHOO.Close.resample("ME").last().rank(axis=1) / 6)[:-1]
+    assert fills(bars=YAHOO, weights=weights) == fills(bars=YAHOO, weights=weights.to_period()) == rebalanced(weights)
+    assert "2023-04-30" in api.replay(bars=YAHOO, weights=weights).caveats[0]
+
+
+def test_an_instrument_without_a_bar_on_the_day_still_gets_its_weight() -> None:
+    done = fills(bars=STOCKS | {"KEY": STOCKS["KEY"].drop(DAYS[3])}, weights=WEIGHTS[:1])
+    assert [(symbol, round(price * quantity, -4)) for symbol, price, quantity in done] == [
+        ("AAA", 60_000),
+        ("KEY", 40_000),
+    ]
+
+
+def test_a_weight_before_a_listing_is_named() -> None:
+    assert "T has a weight on 2023-03-06" in api.replay(bars=STOCKS, weights=WEIGHTS.fillna(0.1)).caveats[0]
+
+
+def test_each_instrument_follows_its_own_signal() -> None:
+    signal = pd.DataFrame({"T": [np.nan, -1], "AAA": [1, np.nan]}, DAYS[[5, 35]])
+    expected = [("AAA", ONE.Open.iloc[6], True), ("T", YAHOO.Open["T"].iloc[36], False)]
+    assert [(symbol, price, size > 0) for symbol, price, size in fills(bars=YAHOO, signal=signal)] == expected
+
+
+def test_an_adjusted_close_pays_dividends() -> None:
+    paying = ONE.assign(**{"Adj Close": ONE.Close * np.where(DAYS[30] > DAYS, 0.99, 1)})
+    plain, paid = (api.replay(bars=pd.concat({"AAA": x}, axis=1), signal=UP | True, **FREE) for x in (ONE, paying))
+    dividend = 100_000 // ONE.Close.iloc[0] * ONE.Close.iloc[29] / 100
+    assert paid.summary.end_equity - plain.summary.end_equity == pytest.approx(dividend, rel=0.01)
+
+
+HOURS = stock(3, pd.date_range("2023-03-03", periods=72, freq="h", tz="Asia/Tokyo"))
+
+
+def test_a_series_is_never_read_before_the_bar_of_its_label_or_its_day_has_ended() -> None:
+    def bought_at(bars: Any, series: Any) -> float:
+        return fills(bars=bars, rule="follow_signal", series={"signal": series})[0][1]
+
+    assert bought_at(ONE, UP) == bought_at(ONE, UP[2:]) == ONE.Open.shift(-2)[UP].iloc[0]
+    known = UP.to_frame("value").assign(known_at=DAYS.tz_localize(NEW_YORK) + pd.Timedelta(hours=16))
+    assert bought_at(ONE, known) == ONE.Open.shift(-1)[UP].iloc[0]
+    assert bought_at(HOURS, pd.Series(1, HOURS.index[5:7])) == HOURS.Open.iloc[6]
+    assert bought_at(HOURS, pd.Series(1, HOURS.index[::24])) == HOURS.Open.iloc[24]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "refusal"),
+    [
+        ({"signal": UP.shift(freq="D")}, "no bar has the label 2023-03-04"),
+        ({"signal": UP.shift(freq="16h")}, "no bar has the label 2023-03-01 16:00:00"),
+        ({"signal": UP.shift(freq="366D")}, "begin with 2024-03-01"),
+        ({"signal": pd.concat([UP, UP[7:9]])}, "label 2023-03-10 twice"),
+        ({"signal": UP.reset_index(drop=True)}, "the label 0 names no single row"),
+        ({"signal": ONE.Close[4:]}, "-1 to 1, but is not at 2023-03-07"),
+        ({"signal": UP * np.nan}, "only NaN"),
+        ({"signal": UP, "weights": UP}, "only one of"),
+        ({"bars": HOURS, "signal": HOURS.Close.tz_localize(None) > 0}, "2023-03-03 00:00:00 has no time zone"),
+        ({"bars": STOCKS, "weights": WEIGHTS.assign(ZZZ=0.1)}, "'ZZZ' is not among the instruments"),
+        ({"bars": STOCKS, "weights": WEIGHTS / 0}, "infinite at 2023-03-06"),
+        ({"bars": STOCKS, "weights": UP}, "a column for each instrument"),
+    ],
+)
+def test_what_cannot_be_aligned_is_named(arguments: dict[str, Any], refusal: str) -> None:
+    with pytest.raises(api.QuorumError, match=refusal):
+        api.replay(**{"bars": ONE} | arguments)
+
+
+def test_a_sweep_takes_alternative_signals_and_weights() -> None:
+    signals = pd.DataFrame({f"sma {n}": ONE.Close.gt(ONE.Close.rolling(n).mean()) for n in (3, 5, 8, 13)})
+    for kind, bars, named in (("signal", ONE, signals), ("weights", STOCKS, {"all": WEIGHTS, "half": WEIGHTS / 2})):
+        rows = api.sweep(bars=bars, vary={kind: named}, workers=1).results.to_pylist()
+        alone = {name: api.replay(bars=bars, **{kind: each}).summary.end_equity for name, each in named.items()}
+        assert {row[kind]: row["end_equity"] for row in rows} == pytest.approx(alone, abs=0.005)

@@ -10,6 +10,7 @@ import pyarrow as pa
 import pytest
 
 import quorum as api
+from quorum.indicators import across, series
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, write_book
 
@@ -22,6 +23,7 @@ def week() -> dict[str, Any]:
 
 
 WANTED = {"wanted": [None, 1, None, 1, 0, 0, -1, -1]}
+FREE: dict[str, Any] = {"venue": {"taker_bps": 0, "maker_bps": 0, "slippage_bps": 0}}
 
 
 @pytest.mark.slow
@@ -82,3 +84,53 @@ def test_a_frame_of_closes_trades_each_column_at_its_next_close(
     frame = {"Date": week()["Date"], "AA": np.arange(100.0, 108), "BB": [None, None, *np.arange(50.0, 56)]}
     run = api.replay(bars=frame, signal=[1] * 8, report=False, venue={"slippage_bps": 0})
     assert run.fills.column("price").to_pylist() == pytest.approx([101, 51], abs=0.02)
+
+
+@pytest.mark.slow
+def test_a_function_keeps_its_run_when_only_what_it_reads_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    levels, runs = [], []
+    for level in (100.2, 100.6, 100.2):
+        levels.append(level)
+        runs.append(api.replay(bars=week(), rule=lambda bar, last: bar.close > levels[-1], **FREE))  # noqa: ARG005
+    assert [each.fills.column("price").to_pylist() for each in runs] == [[100.375], [100.75], [100.375]]
+    assert runs[0].folder == runs[2].folder
+
+
+@pytest.mark.slow
+def test_a_sweep_varies_the_parameters_of_a_plain_function(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def mix(day: api.Day, share: float = 0.1) -> dict[str, float]:
+        return dict.fromkeys(day.symbols, share)
+
+    monkeypatch.chdir(tmp_path)
+    rows = api.sweep({"share": [-0.5, 2]}, bars=week(), rule=mix, **FREE).results.to_pylist()
+    assert {row["strategy.with.share"]: row["end_equity"] for row in rows} == {-0.5: 99_625, 2: 101_500}
+
+
+@pytest.mark.slow
+def test_workers_sweep_columns_of_the_bars(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    bars = week() | {"down": [-1] * 8, "up": [1] * 8}
+    swept = api.sweep(bars=bars, vary={"signal": ["down", "up"]}, **FREE)
+    assert swept.results.column("end_equity").to_pylist() == [100_750, 99_250]
+    assert api.replay(bars=bars, **swept.best, **FREE).summary.end_equity == 100_750
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hour", [21, 22])
+def test_a_series_that_just_misses_a_rebalance_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, hour: int
+) -> None:
+    @api.portfolio(every="week")
+    def weights(day: api.Day, weight: Any = across(series("weight", default=0))) -> Any:  # noqa: B008
+        return weight
+
+    monkeypatch.chdir(tmp_path)
+    friday = week()["Date"][4:5]  # New York closes at 21:00 UTC
+    dated = pa.table({"date": friday, "known_at": friday + np.timedelta64(hour, "h"), "value": [1]})
+    run = api.replay(bars=week(), rule=weights, series={"weight": dated}, out="run")
+    is_named = any("just missed a rebalance, first that of 2024-03-08" in each for each in run.caveats)
+    assert (is_named, len(run.fills)) == ((True, 0) if hour == 22 else (False, 1))
+    assert quorum("audit", "run").code == 0

@@ -229,6 +229,16 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
         )
 
 
+def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
+    """Yield a warning for each series that became known between a rebalance, whose time is given, and the next open."""
+    for name, at in missed.items():
+        yield (
+            f"The series {name!r} just missed a rebalance, first that of {formats.moment(at)} UTC: its value became"
+            " known after the close, so the older one was traded. If it is out by the close, give it that `known_at`,"
+            " or pass it to quorum.replay as `weights`."
+        )
+
+
 _OBSTACLES = {
     "suspension": "because nothing traded (if the data has no volumes, give the instrument `volume: none`)",
     "price_limit": "at a locked price limit (`price_limits_pct`)",

@@ -13,10 +13,12 @@ from quorum.reports.measures import assumptions, caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
+from quorum.reports.measures.exposure import Exposure
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, Trading
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import Actions, Derivatives, Stop, TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.schemas.base import NS_PER_DAY
@@ -120,6 +122,7 @@ class Results(NamedTuple):
     decisions: Decisions
     outcomes: Outcomes
     summary: Summary
+    exposure: Exposure
 
     def fills(self) -> Iterator[Fill]:
         """Return the fills and payouts of shares by time. Read them in the decimal context of the accounts."""
@@ -142,12 +145,13 @@ def read_results(
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
-    curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
+    days = TradingDays.of(book, prices)
+    curve = curve_of(book, days, marks.times, marks.equity, held, stopped_at)
     decisions = tally.decisions.complete(tally.outcomes.calibrations())
     votes = decisions if run.log_mode() == "full" else None
     orders, traded_to = tally.orders, int(curve.times[-1])
-    traded = marks.times <= traded_to
-    activity = trading.activity(marks.equity[traded], marks.gross_exposure[traded], orders, start, traded_to)
+    exposure = tally.exposure.mean(curve.times, curve.values, prices)
+    activity = trading.activity(marks.equity[marks.times <= traded_to], exposure, orders, start, traded_to)
     is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
     debts = caveats.debt_caveats(marks, book.currency, has_margin=is_financed)
     fall = deepest_drawdown(curve.times, curve.values)
@@ -158,7 +162,7 @@ def read_results(
         end_equity=float(marks.equity[-1]),
         open_trades=len(trading.open()),
         metrics=measure(CURVE_METRICS, curve) | measure(ACTIVITY_METRICS, activity),
-        buy_and_hold=measure(CURVE_METRICS, curve_of(book, priced, marks.times, held)),
+        buy_and_hold=measure(CURVE_METRICS, curve_of(book, days, marks.times, held, held)),
         max_drawdown=fall
         and DrawdownSpan(iso(fall.peak_at), iso(fall.trough_at), iso(fall.recovered_at) if fall.recovered_at else None),
         models=votes.models if votes else None,
@@ -166,7 +170,8 @@ def read_results(
         texts=votes.texts if votes else None,
         risk=decisions.risk,
     )
-    return Results(run, book, prices, marks, held, curve, tally.bookings, trading, decisions, tally.outcomes, summary)
+    folds = tally.bookings, trading, decisions, tally.outcomes
+    return Results(run, book, prices, marks, held, curve, *folds, summary, tally.exposure)
 
 
 def unlogged(
@@ -216,6 +221,7 @@ def _ended(
             *caveats.cold_start(book, start, facts),
             *caveats.of_lake(facts),
             *caveats.of_series(facts.get("ended_series", {})),
+            *caveats.of_missed_rebalances(facts.get("missed_series", {})),
             *caveats.of_exchange(facts),
         ),
         "notes": tuple(assumptions.notes(book, facts.get("unused", {}))),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
@@ -33,7 +33,13 @@ TABLE, PAGE = "sweep.csv", "sweep.html"
 
 
 def run_sweep(
-    data: dict[str, Any], path: Path, settings: Sequence[Setting], sources: Sources, folder: Path, workers: int
+    data: dict[str, Any],
+    path: Path,
+    settings: Sequence[Setting],
+    sources: Sources,
+    folder: Path,
+    workers: int,
+    build_book: Callable[..., Book] = build_book,
 ) -> tuple[list[Outcome], Verdict]:
     """Run a sweep with a progress bar, log its trials, judge its best row and write its folder.
 

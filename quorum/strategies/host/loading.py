@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-import inspect
 import linecache
 import re
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import replace
-from textwrap import dedent
 from types import ModuleType
 
 from quorum.agents.series.checks import checks_in
-from quorum.agents.series.define import Definition
+from quorum.agents.series.define import Definition, Function
 from quorum.connectors.files.consent import guard_keys, vouch_for
 from quorum.indicators import adjusted_close, ema
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
 from quorum.strategies.host.errors import USER_MODULE, as_book_error
+from quorum.strategies.host.functions import as_strategy, text_of
 from quorum.strategies.library import library
 
 Load = Callable[[Code], Mapping[str, object]]
 _FUNCTIONS: dict[Code, Definition] = {}
 """The strategies that were passed to this process as functions."""
+_LOADED: set[Code] = set()
 _ONLY_A_RECORD = 'raise ValueError("this strategy was a function in a notebook; save it in a file to run it again")\n'
 
 
@@ -32,6 +32,7 @@ def load_file(code: Code) -> Mapping[str, object]:
 
     Raises BookError if it fails.
     """
+    _LOADED.add(code)
     if code in _FUNCTIONS:
         return {"strategy": _FUNCTIONS[code]}
     if code not in library().values():
@@ -45,25 +46,33 @@ def load_file(code: Code) -> Mapping[str, object]:
     return vars(module)
 
 
-def code_of(strategy: Definition) -> Code:
+def has_run(code: Code) -> bool:
+    """Return whether this process has run this exact code before."""
+    return code in _LOADED
+
+
+def is_function(code: Code) -> bool:
+    """Return whether code only stands for a function; see `code_of`."""
+    return code.source.startswith(_ONLY_A_RECORD)
+
+
+def code_of(function: Function) -> Code:
     """Return what stands for a function in a book. The log records its text, but only this process can run it."""
-    try:
-        source = dedent(inspect.getsource(strategy.function))
-    except OSError:  # it was typed at a prompt
-        source = f"@{strategy.role}\ndef {strategy.name}(): ...\n"
-    code = Code.of(f"{strategy.name}.py", _ONLY_A_RECORD + source)
+    strategy = as_strategy(function)
+    code = Code.of(f"{strategy.name.strip('<>')}.py", _ONLY_A_RECORD + text_of(strategy))
     _FUNCTIONS[code] = strategy
     return vouch_for(code)
 
 
 def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
     """Return the strategy among what a file defines. Raises BookError unless there is exactly one."""
-    roles = ("rule", "portfolio") if code.files is None else ("model",)
+    roles = "rule", "portfolio", "columns"
     found = [each for each in defined.values() if isinstance(each, Definition) and each.role in roles]
     if len(found) != 1:
         raise BookError(f"{code.file}: has {len(found)} functions marked with @{' or @'.join(roles)}; mark exactly one")
-    if (found[0].role == "portfolio") != code.has_portfolio:
-        raise BookError(f"{code.file}: a line must begin with `@portfolio` if, and only if, it marks the strategy")
+    if getattr(found[0], "weights", found[0].role == "portfolio") != code.has_portfolio:
+        mark = "@columns(weights=True)" if found[0].role == "columns" else "@portfolio"
+        raise BookError(f"{code.file}: a line must begin with `{mark}` if, and only if, it marks the strategy")
     if any(f"{name}[bar.instrument]" in code.source for name in re.findall(r"(\w+)\s*=\s*across\(", code.source)):
         raise BookError(f"{code.file}: `bar.instrument` is no place in `across`; take the own value as a parameter too")
     return found[0]

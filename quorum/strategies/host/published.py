@@ -26,6 +26,8 @@ class Published:
         """By instrument and series: the time that its value is about, and that value."""
         self._rows_read = dict.fromkeys(defaults, 0)
         """Of each series in an archive. Reading rows again changes nothing, so this is not saved."""
+        self.missed: dict[str, int] = {}
+        """For each series of an archive, the first rebalance that one of its numbers has just missed, in ns."""
 
     def value(self, name: str, holding: Holding) -> float:
         """Return an instrument's number of a series, else the default, else NaN."""
@@ -53,6 +55,14 @@ class Published:
                 self._rows_read[name] = end = int(rows.observed_at.searchsorted(now, "right"))
                 for i in range(row, end):
                     self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))
+
+    def note_missed(self, now: int) -> None:
+        """Note the series whose next number comes after a rebalance, but before any market opens for its orders."""
+        for name, row in self._rows_read.items():
+            rows = self._desk.series.get(name)
+            for at in rows.observed_at[row : row + 1].tolist() if rows else ():
+                if not any(holding.clock.age(now, at) for holding in self._desk.listed if holding.instrument.traded):
+                    self.missed.setdefault(name, now)
 
     def publish(self, name: str, k: int, about: int, value: float) -> None:
         """Take a number for one instrument or for `EVERY_INSTRUMENT`, unless one about a later time is known."""

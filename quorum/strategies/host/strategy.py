@@ -24,9 +24,9 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.targets import StrategyWarned, Target, TargetsStated
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.strategies.host import declared_state
+from quorum.strategies.host.columns import Columns, SignalRule, WeightsPortfolio
 from quorum.strategies.host.errors import locate
 from quorum.strategies.host.inputs import Inputs, Parameters, SavedInputs
-from quorum.strategies.host.models import Model, as_rule
 from quorum.strategies.host.moments import Closed
 from quorum.strategies.host.portfolios import Portfolio, Schedule
 from quorum.strategies.host.rules import Memory, Rule
@@ -59,9 +59,17 @@ class StrategyHost:
         """Raise as `Inputs` does. `file` names the strategy in reasons and errors."""
         self._desk, self.definition, self.file = desk, strategy, file
         self.inputs = inputs = Inputs(desk, Parameters.of(strategy, desk.book))
-        self._portfolio = Portfolio(strategy, inputs, file) if isinstance(strategy, PortfolioDefinition) else None
-        function = as_rule(strategy, inputs) if isinstance(strategy, Model) else strategy.function
-        self._rules = [] if self._portfolio else [Rule(each, strategy, function, inputs, file) for each in desk.listed]
+        self.columns = Columns(inputs.rows, inputs, file) if inputs.rows else None
+        self._portfolio: Portfolio | None = None
+        self._rules: list[Rule] = []
+        if isinstance(strategy, PortfolioDefinition):
+            self._portfolio = Portfolio(strategy, inputs, file)
+        elif self.columns is None:
+            self._rules = [Rule(each, strategy, strategy.function, inputs, file) for each in desk.listed]
+        elif self.columns.definition.weights:
+            self._portfolio = WeightsPortfolio(self.columns)
+        else:
+            self._rules = [SignalRule(each, self.columns) for each in desk.listed]
         self._warnings: list[str] = []
         self._checks_series = bool(desk.began_at and inputs.graph.series)
         """Whether a live book has yet to name the series that it lacks. A misspelled one would go unnoticed."""
@@ -134,6 +142,7 @@ class StrategyHost:
             self._locate(error, period, None)
             raise
         if targets is not None:
+            self.inputs.published.note_missed(now)
             self.state(targets, now, journal)
 
     def _locate(self, error: BaseException, period: Closed, k: int | None) -> None:

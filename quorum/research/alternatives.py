@@ -1,0 +1,81 @@
+"""Reads what `quorum.sweep` is to vary: settings, a rule's parameters, and signals or weights."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+from quorum.connectors.files.consent import vouch_for
+from quorum.research.books import plain
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.parse import Scalar, with_values
+from quorum.schemas.errors import BookError
+from quorum.storage.book.files import build_book
+from quorum.strategies.library import library
+
+FOLLOWERS = {"signal": "follow_signal", "weights": "follow_weights"}
+"""The library's rule for each of these arguments."""
+_SECTIONS = {*Book.__struct_fields__}
+
+
+def read_vary(vary: object) -> tuple[dict[str, list[Scalar]], dict[str, dict[str, Any]]]:
+    """Return the values by their path in the book, and any signals or weights by name. Raises BookError.
+
+    A path that begins with no setting of a book is a parameter of its rule.
+    """
+    if not isinstance(vary, Mapping) or not vary:
+        raise BookError('vary must be a dict of settings and their values, such as {"risk.order_pct": [5, 10]}')
+    varied, followed = {}, {kind: _named(vary[kind], kind) for kind in FOLLOWERS if _has_columns(vary.get(kind))}
+    for place, given in {**vary, **{kind: list(each) for kind, each in followed.items()}}.items():
+        values = plain(list(given)) if isinstance(given, Iterable) and not isinstance(given, str | Mapping) else []
+        values = [float(value) if isinstance(value, Decimal) else value for value in values]
+        if not values or not all(isinstance(value, Scalar) for value in values):
+            raise BookError(f'vary: {place} needs a list of numbers or strings, as in {{"risk.order_pct": [5, 10]}}')
+        is_parameter = place not in followed and str(place).partition(".")[0] not in _SECTIONS
+        varied[f"strategy.with.{place}" if is_parameter else place] = values
+    return varied, followed
+
+
+def _has_columns(given: Any) -> bool:
+    """Return whether these are signals or weights. A MACD has a period that is called `signal` too."""
+    if isinstance(given, list | tuple):
+        return any(isinstance(each, Iterable) for each in given)
+    return isinstance(given, Mapping) or hasattr(given, "columns")
+
+
+def _named(given: Any, kind: str) -> dict[str, Any]:
+    """Return the entries of a dict, the columns of a frame, or those of a list under their names or numbers."""
+    if isinstance(given, list | tuple):
+        pairs = [(each if isinstance(each, str) else n, each) for n, each in enumerate(given)]
+    elif hasattr(given, "items"):
+        pairs = list(given.items())
+    else:
+        from quorum.research.frames.tables import fields_of, table_of  # noqa: PLC0415 - loads the importers
+
+        labels = [*fields_of(table := table_of(given, kind)).values()]
+        pairs = [(name, table.select([*labels, name])) for name in table.column_names if name not in labels]
+    if len(named := {str(name): each for name, each in pairs}) < len(pairs):
+        raise BookError(f"vary: two alternatives for {kind} have the same name; rename one")
+    return named
+
+
+def suffix_of(name: str) -> str:
+    """Return what follows the names of an alternative's series."""
+    return f"[{name}]"
+
+
+def build_alternative(settings: dict[str, Any], path: Path) -> Book:
+    """Build a book whose settings may name one of several signals or weights. Its rule then reads those series."""
+    for kind in FOLLOWERS.keys() & settings.keys():
+        code = _reading(library()[FOLLOWERS[kind]], suffix_of(settings[kind]))
+        settings = with_values({name: x for name, x in settings.items() if name != kind}, {"strategy.rule": code})
+    return build_book(settings, path)
+
+
+def _reading(code: Code, suffix: str) -> Code:
+    source = re.sub(r'series\("(\w+)"', lambda found: f"series({found[1] + suffix!r}", code.source)
+    return vouch_for(Code.of(code.file, source))

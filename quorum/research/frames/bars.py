@@ -1,0 +1,128 @@
+"""Imports a table of bars, once in a process, and tells which bar each of its rows has become."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import cached_property
+from hashlib import sha256
+from pathlib import Path
+from shutil import rmtree
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+import pyarrow.parquet as pq
+from pyarrow import feather
+
+from quorum.agents.common.frame import Frame, Ints
+from quorum.archive.importers.column_mapping import CLOCK
+from quorum.archive.importers.dates import as_iso
+from quorum.archive.importers.raw_tables import ROW
+from quorum.archive.importers.run import import_files, read_batches
+from quorum.archive.importers.settings import Settings
+from quorum.archive.instruments import catalog
+from quorum.archive.layout import encoded_rows
+from quorum.archive.reader.archive import open_archive
+from quorum.connectors.files.strict_yaml import parse_yaml
+from quorum.research.experiments.sweep import archive_settings
+from quorum.research.frames.tables import Labels
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.storage.book.fitting import fitted_to
+from quorum.storage.book.starter import book_yaml
+
+RUNS = Path("runs")
+REMEMBERED = 4
+"""Number of tables whose import a process remembers. Each takes about 100 bytes a bar."""
+_imports: dict[tuple[bytes, str], ImportedBars] = {}
+
+
+def imported(table: pa.Table, instrument: str) -> ImportedBars:
+    """Return a table's bars in an archive, named as by `quorum import --instrument`. Raises QuorumError."""
+    file = pa.BufferOutputStream()
+    feather.write_feather(table, file, compression="uncompressed")
+    key = sha256(file.getvalue()).digest(), instrument
+    found = _imports.pop(key, None)
+    _imports[key] = found if found and found.folder.is_dir() else ImportedBars(table, instrument)
+    if len(_imports) > REMEMBERED:
+        del _imports[next(iter(_imports))]
+    return _imports[key]
+
+
+@contextmanager
+def new_archive() -> Iterator[Path]:
+    """Yield a place for an archive, which is deleted unless it is moved. Raises ArchiveError."""
+    try:
+        RUNS.mkdir(exist_ok=True)
+        with TemporaryDirectory(dir=RUNS, prefix=".") as folder:
+            yield Path(folder) / "archive"
+    except OSError as error:
+        raise ArchiveError(f"{RUNS}: the frames cannot be saved there: {error.strerror}") from None
+
+
+def folder_for(*contents: bytes) -> Path:
+    """Return the folder of the archive with these contents."""
+    return RUNS / f"data-{sha256(b''.join(contents)).hexdigest()[:16]}"
+
+
+class ImportedBars:
+    """An archive with the bars of one table.
+
+    Attributes:
+        labels: The time of each row of the table.
+        losses: A sentence for each kind of row that was dropped.
+    """
+
+    def __init__(self, table: pa.Table, instrument: str) -> None:
+        """Import the table. Times without a zone are UTC, as in `start` and `end`."""
+        naive = [x.name for x in table.schema if pa.types.is_timestamp(x.type) and not x.type.tz]
+        zoned = [x.with_type(pa.timestamp(x.type.unit, "UTC")) if x.name in naive else x for x in table.schema]
+        with new_archive() as root:
+            path, settings = root.with_name("bars.arrow"), Settings(kind="bars", instrument=instrument)
+            feather.write_feather(table.cast(pa.schema(zoned)), path, compression="uncompressed")
+            try:
+                (report,), (batch,) = import_files([path], root, settings), read_batches(path, root, settings)
+            except ArchiveError as error:
+                raise ArchiveError(str(error).replace(str(path), "bars")) from None
+            self.losses = [f"{x.rows:,} bars were dropped: {why} ({x.example})" for why, x in report.losses.items()]
+            if not report.rows_kept:
+                raise ArchiveError("; ".join(["bars has no valid row", *self.losses]))
+            _join_files(root / "bars")
+            self.folder = folder_for(*map(Path.read_bytes, [*sorted(root.rglob("*.parquet")), root / catalog.KEY]))
+            if not self.folder.exists():
+                root.rename(self.folder)
+        cells = pa.table(batch.time_cells)
+        cells = cells.take(pc.index_in(np.arange(1, len(table) + 1), cells[ROW]))
+        labels = Labels.of(as_iso(cells["ts"], cells[CLOCK] if CLOCK in cells.column_names else None, batch))
+        self.labels = labels._replace(has_zone=labels.has_zone and not naive)
+        self.interval_ns, self._rows = report.interval_ns, batch.table.select([ROW, "key", "number"])
+        self._seen: dict[tuple[object, ...], tuple[Ints, ...]] = {}
+
+    @cached_property
+    def book(self) -> dict[str, Any]:
+        """The book that `quorum new` would write for the bars."""
+        fitted = fitted_to(str(self.folder), ())
+        return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule="ema_cross")))
+
+    def seen_by(self, book: Book) -> tuple[Ints, ...]:
+        """Return each bar's row, its instrument's place, its opening time, and when the book's calendar closes it."""
+        if (key := archive_settings(book)) not in self._seen:
+            source = open_archive(self.folder, book)
+            frame = Frame.joined(source.frames(), source.instruments)
+            columns = {"place": frame.instrument, "number": frame.number, "at": frame.observed_at}
+            seen = pa.table(columns | {"key": pa.array(frame.instruments).take(frame.instrument)})
+            rows = self._rows.join(seen, ["key", "number"], join_type="inner").sort_by(ROW)
+            self._seen = {key: (rows[ROW].to_numpy() - 1, *(rows[name].to_numpy() for name in columns))}
+        return self._seen[key]
+
+
+def _join_files(folder: Path) -> None:
+    """Replace the files of all months or years by one, which opens faster. Nothing is ever added to this archive."""
+    files = sorted(folder.rglob("*.parquet"))
+    joined = encoded_rows("bars", pa.concat_tables(pq.ParquetFile(each).read() for each in files))
+    rmtree(folder)
+    folder.mkdir()
+    (folder / files[0].name).write_bytes(joined)

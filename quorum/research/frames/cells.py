@@ -1,0 +1,169 @@
+"""Reads a signal, weights or a series of any shape as numbers, each with its label and its instrument."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Ints
+from quorum.archive.column_checks import Mask
+from quorum.research.frames.tables import Labels, fields_of, is_pandas, table_of
+from quorum.schemas.base import base_of
+from quorum.schemas.errors import BookError
+
+MAX_NAMED = 8
+UNTRADED = -2
+"""In place of an instrument: the row of a long frame has no valid prices, or its symbol is not in the book."""
+
+
+class Cells(NamedTuple):
+    """Numbers whose labels are on one clock."""
+
+    labels: Labels
+    places: Ints
+    """Of each number's instrument in the book, or EVERY_INSTRUMENT."""
+    values: Floats
+    known_at: Labels | None = None
+
+    def refuse(self, is_wrong: Mask, sentence: str) -> None:
+        """Raise BookError if a number is wrong. The earliest one's label replaces `LABEL` in the sentence."""
+        if is_wrong.any():
+            raise BookError(sentence.replace("LABEL", self.labels.at(is_wrong).first()))
+
+
+class Names:
+    """Finds a book's instruments by id, symbol or base. `BTC-USD` also finds `BTC/USD@file`."""
+
+    def __init__(self, ids: Sequence[str]) -> None:
+        self.symbols = [each.partition("@")[0] for each in ids]
+        names = [{key, each, base_of(key), _bare(each)} for key, each in zip(ids, self.symbols, strict=True)]
+        uses = Counter(name for own in names for name in own)
+        self._places = {name: place for place, own in enumerate(names) for name in own if uses[name] == 1}
+
+    def find(self, symbol: object) -> int | None:
+        """Return an instrument's place in the book."""
+        return self._places.get(str(symbol), self._places.get(_bare(str(symbol))))
+
+    def place(self, symbol: object, name: str) -> int:
+        """Like `find`, but raise BookError, which names the argument."""
+        if (place := self.find(symbol)) is None:
+            listed = ", ".join(self.symbols[:MAX_NAMED]) + ", ..." * (len(self.symbols) > MAX_NAMED)
+            raise BookError(f"{name}: {symbol!r} is not among the instruments ({listed}); remove it, or add its bars")
+        return place
+
+
+def _bare(symbol: str) -> str:
+    return re.sub(r"[\s/@_.-]", "", symbol)
+
+
+class Reader(NamedTuple):
+    """What is known of the bars' rows. A column without times of its own takes their labels."""
+
+    bars: Any
+    table: pa.Table
+    parts: Mapping[str, Ints]
+    labels: Labels
+    places: Ints
+    names: Names
+
+    def cells(self, given: Any, name: str) -> list[Cells]:
+        """Return the numbers of an argument. Raises BookError."""
+        if isinstance(given, Mapping) and given and not given.keys() & {"date", "time"}:
+            found = [
+                cells._replace(places=np.full(len(cells.values), self.names.place(symbol, name)))
+                for symbol, own in given.items()
+                for cells in self._cells(own, f"{name}[{symbol!r}]", str(symbol))
+            ]
+        else:
+            found = list(self._cells(given, name))
+        found = [each._replace(values=np.where(each.places == UNTRADED, np.nan, each.values)) for each in found]
+        for cells in found:
+            cells.refuse(np.isinf(cells.values), f"{name} is infinite at LABEL; give a number, or NaN")
+        if all(np.isnan(cells.values).all() for cells in found):
+            raise BookError(f"{name} has only NaN; check how it was computed")
+        return found
+
+    def _cells(self, given: Any, name: str, symbol: str = "") -> Iterator[Cells]:
+        if isinstance(given, str):
+            if not (found := [each for each in (given, given.lower()) if each in self.table.column_names]):
+                raise BookError(f"{name} must be a column of numbers, or the name of one in bars, not {given!r}")
+            rows = self.parts.get(symbol, np.arange(len(self.table)))
+            yield Cells(self.labels.at(rows), self.places[rows], _numbers(self.table[found[0]], name)[rows])
+        elif is_pandas(given) and given.ndim == 1 and self._has_index_of(given):
+            yield Cells(self.labels, self.places, _numbers(given, name))
+        elif is_pandas(given) or isinstance(given, Mapping) or hasattr(type(given), "columns"):
+            yield from self._of_frame(given, name, symbol)
+        else:
+            values = _numbers(given, name)
+            yield Cells(*self._of_rows(given, name, symbol), values)
+
+    def _has_index_of(self, column: Any) -> bool:
+        """Return whether a column is one of the bars' frame, whose index may repeat a time for each symbol."""
+        return is_pandas(self.bars) and not self.parts and bool(column.index.equals(self.bars.index))
+
+    def _of_frame(self, frame: Any, name: str, symbol: str) -> Iterator[Cells]:
+        table = table_of(frame, name)
+        fields = fields_of(table)
+        dated = {field: _labels(table[fields[field]], name) for field in ("ts", "observed_at") if field in fields}
+        if dated:
+            labels, places = next(iter(dated.values())), np.full(len(table), EVERY_INSTRUMENT)
+        else:
+            labels, places = self._of_rows(frame, name, symbol)
+        if "symbol" in fields:
+            coded = table[fields["symbol"]].combine_chunks().dictionary_encode(null_encoding="encode")
+            places = np.array([self.names.place(each, name) for each in coded.dictionary.to_pylist()])[coded.indices]
+        columns = (
+            [fields["value"]] if "value" in fields else [x for x in table.column_names if x not in fields.values()]
+        )
+        if not columns or (columns[1:] and (symbol or "symbol" in fields)):
+            raise BookError(f"{name} needs one column of numbers beside its times; call that `value`")
+        for column in columns:
+            is_ticker = column.isupper() and name in ("signal", "weights") and self.names.symbols[1:]
+            if columns[1:] or is_ticker or self.names.find(column) is not None:
+                places = np.full(len(table), self.names.place(column, name))
+            yield Cells(labels, places, _numbers(table[column], name), dated.get("observed_at"))
+
+    def _of_rows(self, given: Any, name: str, symbol: str) -> tuple[Labels, Ints]:
+        """Return the labels and places of numbers without times: by their index if they have one, else in order."""
+        bars, rows, places = self.bars, np.arange(len(self.table)), self.places
+        if symbol in self.parts:
+            bars, rows = bars.get(symbol) if isinstance(bars, Mapping) else bars, self.parts[symbol]
+        elif self.parts:
+            rows, *others = self.parts.values()
+            places = np.full_like(places, EVERY_INSTRUMENT)
+            if not all(np.array_equal(self.labels.utc[rows], self.labels.utc[each]) for each in others):
+                raise BookError(f"{name} has no times, and the frames of bars differ in theirs; give it times")
+        if is_pandas(given) and is_pandas(bars) and not given.index.equals(bars.index):
+            found = bars.index.get_indexer(given.index) if bars.index.is_unique else np.array([-1])
+            if (found < 0).any():
+                label = given.index[found.argmin()]
+                raise BookError(f"{name}: the label {label} names no single row of bars; give it the index of bars")
+            rows = rows[found]
+        elif len(given) != len(rows):
+            raise BookError(
+                f"{name} has {len(given):,} numbers and no times; give it times, or a number or NaN for each of the"
+                f" {len(rows):,} rows of bars"
+            )
+        return self.labels.at(rows), places[rows]
+
+
+def _labels(column: pa.ChunkedArray, name: str) -> Labels:
+    labels = Labels.of(column)
+    for row in np.flatnonzero(labels.utc == 0):
+        raise BookError(f"{name}: the label {column[row].as_py()} in row {row + 1:,} is no time; convert or remove it")
+    return labels
+
+
+def _numbers(given: Any, name: str) -> Floats:
+    try:
+        is_arrow = hasattr(given, "__arrow_c_stream__") and not is_pandas(given)
+        column = pa.chunked_array(given if is_arrow else [pa.array(given, from_pandas=True)])
+        values: Floats = column.cast(pa.float64(), safe=False).to_numpy()
+    except (TypeError, pa.ArrowException):
+        raise BookError(f"{name} must be a column of numbers, or the name of one in bars") from None
+    return values

@@ -1,0 +1,159 @@
+"""Reads the frames of pandas and Polars as Arrow tables, and their times as labels. Imports neither library."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import accumulate
+from typing import Any, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+
+from quorum.agents.common.frame import Ints
+from quorum.archive.column_checks import Mask
+from quorum.archive.importers.column_names import KNOWN, SYNONYMS, fields_among, plain
+from quorum.archive.importers.column_types import ZONED, is_text, mostly, times
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.errors import BookError
+
+_CLOSES = "close", "adj_close"
+
+
+class Labels(NamedTuple):
+    """The times under which a frame has its rows, in ns."""
+
+    utc: Ints
+    local: Ints
+    """As their own clock shows them. Without a zone, that is UTC's."""
+    has_zone: bool
+
+    @classmethod
+    def of(cls, column: pa.ChunkedArray) -> Labels:
+        """Read a column of times. One that is missing or unreadable is 0."""
+        utc = times(column, "").fill_null(0).to_numpy()
+        if getattr(column.type, "tz", None):
+            return cls(utc, times(pc.local_timestamp(column), "").fill_null(0).to_numpy(), has_zone=True)
+        if is_text(column.type) and mostly(column, f":.*{ZONED}"):
+            return cls(utc, cls.of(pc.replace_substring_regex(column, ZONED, "")).utc, has_zone=True)
+        return cls(utc, utc, has_zone=False)
+
+    @property
+    def are_dates(self) -> bool:
+        """Whether all are midnights, which is how frames write dates."""
+        return not (self.local % NS_PER_DAY).any()
+
+    def at(self, rows: Ints | Mask) -> Labels:
+        """Return those of some rows."""
+        return Labels(self.utc[rows], self.local[rows], self.has_zone)
+
+    def first(self) -> str:
+        """Return the earliest, as a frame prints it."""
+        at = np.datetime64(int(self.local.min()), "ns")
+        return str(np.datetime_as_string(at, "D" if self.are_dates else "s")).replace("T", " ")
+
+
+def is_pandas(given: object) -> bool:
+    """Return whether this is a frame or a series with an index."""
+    return hasattr(given, "reset_index")
+
+
+def table_of(frame: Any, name: str) -> pa.Table:
+    """Return a frame with its index among the columns. A series is called `value`. Raises BookError."""
+    try:
+        frame = frame.collect() if hasattr(type(frame), "collect") else frame
+        table = _of_pandas(frame) if is_pandas(frame) else pa.table(frame)
+    except (TypeError, ValueError, pa.ArrowException):
+        raise BookError(f"{name} must be a frame of pandas, Polars or Arrow, with one type in each column") from None
+    if not len(table):
+        raise BookError(f"{name} has no rows")
+    if len(set(names := table.column_names)) < len(names):
+        raise BookError(f"{name} has two columns called {max(names, key=names.count)}; remove one")
+    return pa.table([*map(_plain_column, table.columns)], names)
+
+
+def _of_pandas(frame: Any) -> pa.Table:
+    """Convert a frame. An unnamed level of its index is the time or, beside that, the symbol."""
+    frame = frame.to_frame("value") if frame.ndim == 1 else frame
+    names, columns = [*map(str, frame.columns)], [pa.array(column) for _, column in frame.items()]
+    for level in map(frame.index.get_level_values, range(frame.index.nlevels)):
+        is_period = hasattr(level, "end_time")  # a month's value is known on its last day
+        column = pa.array(level.end_time.normalize() if is_period else level)
+        if level.name is not None or not pa.types.is_integer(column.type):
+            is_time = pa.types.is_temporal(column.type) or frame.index.nlevels == 1
+            if (name := str(level.name or ("date" if is_time else "symbol"))) not in names:
+                names, columns = [name, *names], [column, *columns]
+    return pa.table(columns, names)
+
+
+def _plain_column(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    if pa.types.is_dictionary(column.type):
+        coded = column.combine_chunks()
+        return _plain_column(pa.chunked_array([coded.dictionary])).take(coded.indices)
+    return column.cast(pa.string()) if column.type in (pa.string_view(), pa.large_string()) else column
+
+
+def fields_of(table: pa.Table) -> dict[str, str]:
+    """Return a table's columns for `ts`, `observed_at`, `symbol` and `value`, as far as it has them."""
+    names = {plain(name): name for name in table.column_names}
+    found = {field: names[name] for field, name in fields_among("series", tuple(names)) if name}
+    found.pop("symbol", None)  # KEY and T are also tickers, so types decide
+    texts = {plain(x.name): x.name for x in table.schema if is_text(x.type) or plain(x.name) == "symbol"}
+    if symbols := [texts[name] for name in SYNONYMS["bars"]["symbol"] if name in texts]:
+        found["symbol"] = symbols[0]
+    dated = [x.name for x in table.schema if pa.types.is_temporal(x.type) and x.name != found.get("observed_at")]
+    return found | {"ts": dated[0]} if dated and found.get("ts") not in dated else found
+
+
+def bar_table(bars: Any) -> tuple[pa.Table, dict[str, Ints]]:
+    """Return bars as one table and, if they came as a frame for each symbol, the rows of each. Raises BookError."""
+    frames = _by_symbol(bars)
+    if not frames:
+        return table_of(bars, "bars"), {}
+    tables = {str(symbol): _of_symbol(frame, str(symbol)) for symbol, frame in frames.items()}
+    if len({each["ts"].type for each in tables.values()}) > 1:
+        tables = {symbol: _on_one_clock(each) for symbol, each in tables.items()}
+    try:
+        table = pa.concat_tables(tables.values(), promote_options="permissive")
+    except pa.ArrowException as error:
+        raise BookError(f"bars: the frames have different types in one column ({error}); convert it") from None
+    ends = accumulate(map(len, tables.values()))
+    return table, {symbol: np.arange(end - len(tables[symbol]), end) for symbol, end in zip(tables, ends, strict=True)}
+
+
+def _by_symbol(bars: Any) -> Mapping[object, Any]:
+    """Return the frames in a dict of them or in yfinance's two levels of columns, or a series under its name."""
+    if isinstance(bars, Mapping):
+        return bars if all(is_pandas(each) or hasattr(each, "columns") for each in bars.values()) else {}
+    if not is_pandas(bars):
+        return {}
+    if bars.ndim == 1:
+        is_named = isinstance(bars.name, str) and (bars.name.isupper() or plain(bars.name) not in KNOWN)
+        return {bars.name: bars} if is_named and bars.index.nlevels == 1 else {}
+    if (columns := bars.columns).nlevels == 1:
+        return {}
+    levels = [n for n in range(columns.nlevels) if not any(plain(str(each)) in _CLOSES for each in columns.unique(n))]
+    if len(levels) != 1:
+        raise BookError("bars: two levels of columns must be the symbols, and fields with a `Close`, as in yfinance")
+    return {symbol: bars.xs(symbol, axis=1, level=levels[0]) for symbol in columns.unique(levels[0])}
+
+
+def _of_symbol(frame: Any, symbol: str) -> pa.Table:
+    """Return one symbol's bars under the names of columns that all symbols share."""
+    if len(inner := _by_symbol(frame)) == 1:  # yfinance has two levels even for one ticker
+        (frame,) = inner.values()
+    table = table_of(frame, f"bars[{symbol!r}]")
+    if "ts" not in (fields := fields_of(table)):
+        raise BookError(f"bars[{symbol!r}] has no times; give it an index of times, or a column `date`")
+    table = table.drop_columns(fields.get("symbol", [])).rename_columns({fields["ts"]: "ts"})
+    names = [name.lower() for name in table.column_names]
+    if len(set(names) - {"ts"}) == 1:
+        names = [name if name == "ts" else "close" for name in names]
+    return table.rename_columns(names).append_column("symbol", pa.repeat(symbol, len(table)))
+
+
+def _on_one_clock(table: pa.Table) -> pa.Table:
+    """Return bars under their local dates, or else their times in UTC."""
+    labels = Labels.of(table["ts"])
+    at, zone = (labels.local, None) if labels.are_dates else (labels.utc, "UTC")
+    return table.drop_columns("ts").append_column("ts", pa.array(at, pa.timestamp("ns", zone), mask=at == 0))

@@ -1,0 +1,48 @@
+"""Takes a function that was passed in a notebook as a strategy, and writes down what a log can record of it."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterator
+from textwrap import dedent, indent
+
+from quorum.agents.series.define import Definition, Function, Series, rule
+from quorum.agents.series.portfolio import portfolio
+from quorum.schemas.errors import BookError
+
+
+def as_strategy(function: Function) -> Definition:
+    """Return a function with the mark that its first parameters call for. Raises BookError."""
+    if isinstance(function, Definition):
+        return function
+    names = tuple(inspect.signature(function).parameters) if inspect.isfunction(function) else ()
+    try:
+        if names[:1] == ("day",):
+            return portfolio(function)
+        if names[:1] == ("bar",) or names[1:2] == ("last",):
+            return rule(function)
+    except TypeError as error:
+        raise BookError(f"rule: {error}") from None
+    raise BookError("rule must be a function of `bar, last`, of `day`, or of a frame")
+
+
+def text_of(strategy: Definition) -> str:
+    """Return a function's text with its mark, followed by the numbers that it reads from outside that text."""
+    try:
+        source = dedent(inspect.getsource(strategy.function))
+    except OSError:  # it was typed at a prompt
+        source = ""
+    if not (source and strategy.name.isidentifier()):  # a lambda's line may be half a statement
+        source = indent(source, "# ") + f"@{strategy.role}\ndef function(): ...\n"
+    elif not re.search(rf"^@(quorum\.)?{strategy.role}\b", source, re.MULTILINE):
+        source = f"@{strategy.role}\n{source}"
+    return source + "".join(f"# {line}\n" for line in _outer_values(strategy))
+
+
+def _outer_values(strategy: Definition) -> Iterator[str]:
+    """Strings are left out, because one may be a key."""
+    outer = inspect.getclosurevars(strategy.function)
+    for name, value in sorted({**outer.globals, **outer.nonlocals, **strategy.defaults}.items()):
+        if isinstance(value, int | float | Series):
+            yield f"{name} is {'a series' if isinstance(value, Series) else value}"

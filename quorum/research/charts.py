@@ -96,8 +96,8 @@ def _trace(points: list[Point], axis: str, **style: object) -> dict[str, Any]:
 
 def sweep_chart(outcomes: Sequence[Outcome]) -> Figure:
     """Draw the return of each combination."""
-    chart, palette = sweep.figure(outcomes), _palette()
-    scale = [palette[name] for name in ("loss", "card", "profit")]
+    chart, colors = sweep.figure(outcomes), palette()
+    scale = [colors[name] for name in ("loss", "card", "profit")]
     return _figure(chart["traces"], chart["layout"]).update_layout(coloraxis_colorscale=scale)
 
 
@@ -112,17 +112,17 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
 
 
 def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:
-    return graph_objects.Figure(_colored({"data": traces, "layout": layout | {"template": "plotly_white"}}, _palette()))
+    return graph_objects.Figure(_colored({"data": traces, "layout": layout | {"template": "plotly_white"}}, palette()))
 
 
-def _palette() -> dict[str, str]:
+def palette() -> dict[str, str]:
     """Return the report's light colors by name, from the first rule of its style sheet."""
     light = (WEB / "css/base.css").read_text(encoding="utf-8").partition("}")[0]
     return dict(re.findall(r"--([\w-]+): (#\w+)", light))
 
 
-def _colored(node: Any, palette: Mapping[str, str]) -> Any:
+def _colored(node: Any, colors: Mapping[str, str]) -> Any:
     """Replace the names of colors in a chart with their values."""
     if isinstance(node, dict):
-        return {key: palette[one] if key.endswith("color") else _colored(one, palette) for key, one in node.items()}
-    return [_colored(one, palette) for one in node] if isinstance(node, list) else node
+        return {key: colors[one] if key.endswith("color") else _colored(one, colors) for key, one in node.items()}
+    return [_colored(one, colors) for one in node] if isinstance(node, list) else node

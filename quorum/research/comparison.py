@@ -56,7 +56,7 @@ class Comparison(Displayed):
 
     def plot(self) -> Figure:
         """Return a plotly figure of both runs' returns over time."""
-        return returns_chart({name: run.equity for name, run in self._runs.items()})
+        return returns_chart({name: run.marks for name, run in self._runs.items()})
 
     def _parts(self) -> Sequence[str | Table]:
         return ", ".join(self._runs), *self.caveats, self.settings or "The books have the same settings.", self.metrics

@@ -4,16 +4,24 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from datetime import tzinfo
 from decimal import Decimal
 from functools import cached_property
+from os import PathLike, fspath
 from pathlib import Path
-from typing import Any, get_args
+from typing import get_args
 
+import numpy as np
+import pyarrow as pa
+
+from quorum.agents.common.frame import Ints
 from quorum.agents.common.money import add, multiply
+from quorum.agents.common.snapshot import NEVER
+from quorum.connectors.files.parquet import read_parquet
 from quorum.reports.measures.metrics import METRICS
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.attribution import Part, attribute
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.outputs import equity_table
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (
     AMOUNT,
@@ -23,15 +31,17 @@ from quorum.reports.pages.tables import (
     TEXT,
     TIME,
     Columns,
-    arrow_table,
     attributes,
     numbered_trades,
 )
 from quorum.reports.pages.voter_earnings import Row
+from quorum.research.benchmark import Benchmarked, Growth, instrument_named, of_file, of_frame, of_instrument
 from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
 from quorum.research.earnings.shares import earnings_of
-from quorum.research.table import Displayed, Table
+from quorum.research.sketch import Sketch
+from quorum.research.table import Daily, Displayed, Html, Metrics, Returns, Table
+from quorum.schemas.base import NS_PER_DAY, base_of
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.storage.log import JOURNAL
@@ -51,18 +61,6 @@ VOTERS: Columns[Row] = {
 }
 
 
-class Metrics(Table):
-    """One row per metric, for the book and for buy and hold. `metrics["sharpe"]` is the book's value, or None."""
-
-    def __getitem__(self, key: str | slice) -> Any:
-        names = self._arrow["metric"].to_pylist()
-        if key in names:
-            return self._arrow["book"][names.index(key)].as_py()
-        if isinstance(key, str) and key not in self._arrow.column_names:
-            raise KeyError(f"{key} is not a metric; use one of {', '.join(names)}")
-        return super().__getitem__(key)
-
-
 class Run(Displayed):
     """A finished replay: `quorum.replay` returns one, and `quorum.Run("runs/btc")` opens one.
 
@@ -73,8 +71,12 @@ class Run(Displayed):
         caveats: What to know before quoting a figure.
     """
 
-    def __init__(self, folder: Location) -> None:
-        """Read the summary; the log is read when a table needs it. Raises ArchiveError unless the run has finished."""
+    def __init__(self, folder: Location, zone: tzinfo | str | None = None) -> None:
+        """Read the summary; the log is read when a table needs it. Raises ArchiveError unless the run has finished.
+
+        In pandas, the dates of the daily tables have the time zone `zone`. `quorum.replay` passes that of its bars.
+        """
+        self._zone = zone
         finished = Finished.read(Path(folder).absolute())
         self.folder, self.book, self.summary = finished
         self.caveats = finished.caveats
@@ -82,8 +84,7 @@ class Run(Displayed):
     @cached_property
     def metrics(self) -> Metrics:
         """The measures of docs/metrics.md: `run.metrics["sharpe"]`."""
-        book, held = (AMOUNT, self.summary.metrics.get), (AMOUNT, self.summary.buy_and_hold.get)
-        return Metrics(arrow_table({"metric": (TEXT, str), "book": book, "buy_and_hold": held}, METRICS))
+        return Metrics.beside(METRICS, book=self.summary.metrics, buy_and_hold=self.summary.buy_and_hold)
 
     @cached_property
     def trades(self) -> Table:
@@ -101,15 +102,59 @@ class Run(Displayed):
         return _orders(RunDir(self._finished().folder))
 
     @cached_property
-    def equity(self) -> Table:
-        """One row per equity mark, as in equity.parquet."""
-        return Table(equity_table(self._results))
+    def returns(self) -> Returns:
+        """Each trading day's return as a fraction, under its date. A day with only the starting price has none."""
+        returns = self._days.returns(self._times, self._marks["equity"].to_numpy())
+        return Returns(self._days.counted, {"return": returns}, self._zone)
+
+    @cached_property
+    def positions(self) -> Daily:
+        """Each instrument's signed share of equity at the end of each trading day, under its symbol or else its id."""
+        times, equity = self._times[self._days.ends(self._times)], self.equity["equity"].to_numpy()
+        times[-1:] = NEVER  # the last mark includes fills that were reported after it
+        worth = self._results.exposure.known_at(times, self._results.prices)
+        symbols = dict.fromkeys(map(base_of, worth))
+        weights = (each / np.where(equity > 0, equity, np.nan) for each in worth.values())
+        columns = zip(symbols if len(symbols) == len(worth) else worth, weights, strict=True)
+        return Daily(self._days.dates, dict(columns), self._zone)
+
+    @cached_property
+    def equity(self) -> Daily:
+        """The last of the `marks` of each trading day. `time` is that of its last price, with midnight as 23:59:59."""
+        days, rows = self._days, self._marks.take(self._days.ends(self._times))
+        time = pa.array(days.closes - (days.closes % NS_PER_DAY == 0), TIME)
+        return Daily(days.dates, {name: rows[name] for name in rows.column_names} | {"time": time}, self._zone)
+
+    @cached_property
+    def marks(self) -> Table:
+        """The accounts every `mark_every_min`, also while the market is closed, as in equity.parquet."""
+        return Table(self._marks)
+
+    def against(self, benchmark: object = None) -> Benchmarked:
+        """Return alpha, beta and the other measures beside a benchmark's: `run.against("SPY").beta`.
+
+        `benchmark` is an instrument of the book, another run or its folder, or a Series, frame or CSV file of dated
+        prices or returns. Default: buy and hold. Raises BookError if it is none of these, or shares too few dates.
+        """
+        cash = Growth.of("cash", self._days, self._days.cash_returns(self._times, self.book))
+        return Benchmarked(self._growth(), cash, self._benchmark(benchmark), self.book.periods_per_year)
 
     @cached_property
     def attribution(self) -> Table:
         """The profit by source, model, instrument, regime, side, holding time and hour; see docs/explaining.md."""
         tables = attribute(self._results).by
         return Table.of(PARTS, [(by, part) for by, parts in tables.items() for part in parts])
+
+    def frictions(self, archive: Location | None = None) -> Table:
+        """Replay the run up to 8 times, and return what each friction took or added; see docs/explaining.md.
+
+        The `step` of a row is idea (no frictions), lots, fees, slippage, delay, limits, breakers or votes. `change_pct`
+        adds up to the run's return and `change` to its profit; `return_pct` is the return so far. `archive` names the
+        run's data if it has moved. Raises QuorumError if the run cannot be reproduced.
+        """
+        from quorum.research.frictions import friction_table  # noqa: PLC0415 - a replay does not need it
+
+        return friction_table(self._finished(), archive)
 
     def earnings(self, workers: int = 1) -> Table:
         """Replay every coalition of voters, and return what each voter earned; see docs/explaining.md."""
@@ -125,10 +170,50 @@ class Run(Displayed):
     def __fspath__(self) -> str:
         return str(self.folder)
 
-    def _parts(self) -> Sequence[str | Table]:
+    def _parts(self) -> Sequence[str | Html]:
         summary = self.summary
         title = f"{summary.book}, {summary.start} to {summary.end}, in {self.folder}"
-        return title, *self.caveats, *summary.notes, self.metrics
+        try:
+            chart: str | Html = Sketch(self._times, *(self._marks[x].to_numpy() for x in ("equity", "buy_and_hold")))
+        except ArchiveError as error:  # the summary is still worth showing
+            chart = str(error)
+        return title, *self.caveats, *summary.notes, chart, self.metrics
+
+    def _growth(self) -> Growth:
+        return Growth.of(self.folder.name, self._days, self.returns["return"].to_numpy())
+
+    def _benchmark(self, given: object) -> Growth:
+        if given is None:
+            held = self._days.returns(self._times, self._marks["buy_and_hold"].to_numpy())
+            return Growth.of("buy and hold", self._days, held)
+        if isinstance(given, Run):
+            return Run._growth(given)
+        if not isinstance(given, str | PathLike):
+            return of_frame(given)
+        if instrument := instrument_named(fspath(given), self.summary.instruments):
+            return of_instrument(instrument, self._results)
+        if not (path := Path(given)).exists():
+            raise BookError(
+                f"the benchmark {given} is no file, no run, and not one instrument of the book, such as"
+                f" {self.summary.instruments[0]}; pass its prices, or add it to the book with `traded: false`"
+            )
+        return self._benchmark(Run(path)) if path.is_dir() else of_file(path)
+
+    @cached_property
+    def _marks(self) -> pa.Table:
+        path = self._finished().folder / "equity.parquet"
+        try:
+            return read_parquet(path.read_bytes(), path)
+        except (OSError, pa.ArrowException) as error:
+            raise ArchiveError(f"{path}: cannot be read ({error}); replay the book again") from None
+
+    @cached_property
+    def _times(self) -> Ints:
+        return np.asarray(self._marks["time"].cast(pa.int64()))
+
+    @cached_property
+    def _days(self) -> TradingDays:
+        return TradingDays.of(self.book, RunDir(self._finished().folder).prices())
 
     @cached_property
     def _results(self) -> Results:
@@ -154,7 +239,7 @@ def _orders(run: RunDir) -> Table:
             status.setdefault(answer.order, type(answer).__name__.removeprefix("Order").lower())
     columns: Columns[OrderRequested] = {
         "time": (TIME, lambda x: x.observed_at),
-        **attributes(instrument=TEXT, side=TEXT, role=TEXT, order_type=TEXT),
+        **attributes(instrument=TEXT, side=TEXT, role=TEXT, order_type=TEXT, auction=TEXT),
         **attributes(
             quantity=AMOUNT, limit_price=AMOUNT, trigger_price=AMOUNT, trigger_distance=AMOUNT, trigger_pct=AMOUNT
         ),

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import tzinfo
 from html import escape
 from importlib import import_module
 from types import ModuleType
-from typing import Any
+from typing import Any, Protocol
 
 import pyarrow as pa
 
+from quorum.agents.common.frame import Ints
 from quorum.display.formats import NOTHING, price
 from quorum.display.output import visible
 from quorum.reports.explain.evidence import shorten
-from quorum.reports.pages.tables import TIME, Columns, T, arrow_table
+from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, Columns, T, arrow_table
 
 SHOWN_ROWS = 30
 CELL_CHARS = 48
@@ -84,14 +86,59 @@ class Table:
         return [f"first {SHOWN_ROWS} of {len(self):,} rows"] if len(self) > SHOWN_ROWS else []
 
 
+class Daily(Table):
+    """One row per trading day. The first column is `date`, which pandas gets as the index."""
+
+    def __init__(self, dates: Ints, columns: Mapping[str, object], zone: tzinfo | str | None) -> None:
+        """`dates` are days since 1970, and `zone` is the time zone that the index gets."""
+        super().__init__(pa.table({"date": dates.astype("datetime64[D]"), **columns}))
+        self._zone = zone
+
+    def to_pandas(self, **options: Any) -> Any:
+        """Return a pandas DataFrame with a DatetimeIndex of midnights."""
+        frame = super().to_pandas(**{"date_as_object": False, "coerce_temporal_nanoseconds": True} | options)
+        return frame.set_index("date").tz_localize(self._zone, nonexistent="shift_forward")
+
+
+class Returns(Daily):
+    """The columns `date` and `return`."""
+
+    def to_pandas(self, **options: Any) -> Any:
+        """Return a pandas Series with a DatetimeIndex, as quantstats takes it."""
+        return super().to_pandas(**options)["return"]
+
+
+class Metrics(Table):
+    """One row per metric, for the book and for its benchmark. `metrics["sharpe"]` is the book's value, or None."""
+
+    @classmethod
+    def beside(cls, names: Iterable[str], **columns: Mapping[str, float | None]) -> Metrics:
+        """Return these metrics of each column."""
+        return cls(arrow_table({"metric": (TEXT, str)} | {key: (AMOUNT, x.get) for key, x in columns.items()}, names))
+
+    def __getitem__(self, key: str | slice) -> Any:
+        names = self._arrow["metric"].to_pylist()
+        if key in names:
+            return self._arrow["book"][names.index(key)].as_py()
+        if isinstance(key, str) and key not in self._arrow.column_names:
+            raise KeyError(f"{key} is not a metric; use one of {', '.join(names)}")
+        return super().__getitem__(key)
+
+
+class Html(Protocol):
+    """What a notebook can display."""
+
+    def _repr_html_(self) -> str: ...
+
+
 class Displayed(ABC):
-    """A result that is displayed as sentences and tables."""
+    """A result that is displayed as sentences and tables, and in a notebook with its charts."""
 
     @abstractmethod
-    def _parts(self) -> Sequence[str | Table]: ...
+    def _parts(self) -> Sequence[str | Html]: ...
 
     def __repr__(self) -> str:
-        return "\n\n".join(visible(str(part)) for part in self._parts())
+        return "\n\n".join(visible(str(part)) for part in self._parts() if isinstance(part, str | Table))
 
     def _repr_html_(self) -> str:
         return "".join(_tagged("p", [part]) if isinstance(part, str) else part._repr_html_() for part in self._parts())

@@ -10,7 +10,7 @@ import pytest
 
 from quorum.display.formats import parse_iso
 from quorum.replay.settings import Sources
-from quorum.reports.measures.curves import returns_per_year
+from quorum.reports.measures.trading_days import returns_per_year
 from quorum.research.experiments.sweep import SharedData
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum

@@ -23,7 +23,7 @@ def test_a_data_frame_keeps_rows_times_and_missing_values(library: str, tmp_path
         out=tmp_path,
         report=False,
     )
-    for table in (run.metrics, run.equity, run.orders, run.fills, run.trades):
+    for table in (run.metrics, run.marks, run.orders, run.fills, run.trades):
         frame = getattr(table, f"to_{library}")()
         assert (type(frame), frame.shape) == (module.DataFrame, table.shape)
     assert "UTC" in str(frame["opened_at"].dtype)

@@ -10,7 +10,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats, Ints
-from quorum.reports.measures.curves import buy_and_hold, daily_returns, deepest_drawdown, drawdowns, monthly_returns
+from quorum.reports.measures.curves import buy_and_hold, deepest_drawdown, drawdowns, monthly_returns
+from quorum.reports.measures.equity_marks import curve_of
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import VenueSettings
 from quorum.schemas.book.instrument import Instrument
@@ -18,7 +20,6 @@ from tests.replay.fake_run import book_of
 
 HOUR = 3600 * NS_PER_S
 MONDAY = 17_168 * NS_PER_DAY  # 2017-01-02
-NONE = np.empty(0, np.int64)
 
 
 def at(*hours: float) -> Ints:
@@ -29,47 +30,52 @@ def worth(*values: float) -> Floats:
     return np.array(values, np.float64)
 
 
+def daily_returns(times: Ints, values: Floats, periods: int = 365) -> tuple[float, ...]:
+    """Return those of a market without a calendar that has a price at each mark."""
+    book = replace(book_of("X/USD@x"), periods_per_year=periods, mark_every_min=1440)
+    return tuple(curve_of(book, TradingDays.of(book, {"X/USD@x": (times, values)}), times, values, values).daily)
+
+
 def test_daily_returns_run_from_midnight_to_midnight() -> None:
-    returns = daily_returns(at(1, 12, 24, 36, 48), worth(100, 130, 110, 90, 121), 365, NONE)
+    returns = daily_returns(at(1, 12, 24, 36, 48), worth(100, 130, 110, 90, 121))
     assert returns == pytest.approx((0.10, 0.10))
 
 
 def test_a_mark_just_after_midnight_counts_for_the_new_day() -> None:
-    assert daily_returns(at(1, 24.001), worth(100, 110), 365, NONE) == pytest.approx((0.0, 0.1))
+    assert daily_returns(at(1, 2, 24.001), worth(100, 100, 110)) == pytest.approx((0.0, 0.1))
 
 
 def test_a_start_at_midnight_adds_no_day() -> None:
-    assert daily_returns(at(0, 24), worth(100, 110), 365, NONE) == pytest.approx((0.1,))
+    assert daily_returns(at(0, 24), worth(100, 110)) == pytest.approx((0.1,))
 
 
-def test_days_without_a_mark_return_zero_in_a_365_day_year() -> None:
-    assert daily_returns(at(1, 24 * 3), worth(100, 110), 365, NONE) == pytest.approx((0.0, 0.0, 0.1))
+def test_days_without_a_price_have_no_return() -> None:
+    assert daily_returns(at(1, 24 * 3), worth(100, 110)) == pytest.approx((0.1,))
 
 
 def test_a_252_day_year_counts_priced_weekdays_and_keeps_weekend_returns() -> None:
     friday, saturday, monday = 4 * 24, 5 * 24, 7 * 24
     times = at(friday + 1, friday + 24, saturday + 20, monday + 24)
     values = worth(100, 110, 121, 133.1)
-    priced = np.array([17_168 + 4, 17_168 + 5, 17_168 + 7])
-    assert daily_returns(times, values, 252, priced) == pytest.approx((0.21, 0.1))
+    assert daily_returns(times, values, 252) == pytest.approx((0.1, 0.21))
 
 
-def test_bars_priced_tuesday_to_saturday_give_five_returns_a_week() -> None:
-    tuesday_to_saturday = np.array([day for day in range(17_168, 17_168 + 28) if (day - 17_168) % 7 in range(1, 6)])
-    times = at(*(24 * day for day in range(29)))
-    returns = daily_returns(times, worth(*np.linspace(100, 128, 29)), 252, tuesday_to_saturday)
-    assert len(returns) == 20
+def test_bars_that_end_tuesday_to_saturday_are_dated_monday_to_friday() -> None:
+    weekdays, book = [day for day in range(28) if day % 7 < 5], book_of("X/USD@x")
+    book = replace(book, periods_per_year=252, features=replace(book.features, bar_s=86_400))
+    days = TradingDays.of(book, {"X/USD@x": (at(*(24 * day + 29 for day in weekdays)), np.ones(20))})
+    assert (days.dates - 17_168).tolist() == weekdays
 
 
 def test_has_no_daily_returns_if_equity_was_zero_before_the_last_day() -> None:
-    assert daily_returns(at(1, 24, 48), worth(100, 0, 50), 365, NONE) == ()
-    assert daily_returns(at(1, 24, 48), worth(100, 50, 0), 365, NONE) == pytest.approx((-0.5, -1.0))
+    assert daily_returns(at(1, 24, 48), worth(100, 0, 50)) == ()
+    assert daily_returns(at(1, 24, 48), worth(100, 50, 0)) == pytest.approx((-0.5, -1.0))
 
 
 @given(st.lists(st.floats(1, 1e6), min_size=2, max_size=60), st.sampled_from((252, 365)))
 def test_daily_and_monthly_returns_compound_to_the_total_return(values: list[float], periods: int) -> None:
     times = at(*(6 * i for i in range(len(values))))
-    returns = daily_returns(times, worth(*values), periods, np.arange(17_168, 17_200))
+    returns = daily_returns(times, worth(*values), periods)
     assert isclose(prod(1 + r for r in returns), values[-1] / values[0], rel_tol=1e-9)
     months = monthly_returns(times, worth(*values))
     assert isclose(prod(1 + m.change for m in months), values[-1] / values[0], rel_tol=1e-9)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-import numpy as np
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -27,7 +26,7 @@ def test_a_sweep_has_the_equity_of_a_replay(marks: list[tuple[Decimal, bool]], f
     for n, (cash, has_fill) in enumerate(marks, 1):
         events.append(replace(sparse(EquityMarked), observed_at=10 * n * NS_PER_MIN, equity=cash))
         events += [replace(sparse(PositionChanged), instrument=INSTRUMENT, quantity=cash, cash=cash)] * has_fill
-    run = BOOK, 0, Priced(np.zeros(1, np.int64), first * NS_PER_MIN, (first + length) * NS_PER_MIN), {INSTRUMENT: 0.3}
+    run = BOOK, 0, Priced(first * NS_PER_MIN, (first + length) * NS_PER_MIN), {INSTRUMENT: 0.3}
     marking = Marking()
     for event in events:
         handlers_of(Marking)[type(event)](marking, event)

@@ -10,12 +10,16 @@ import numpy as np
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from quorum.reports.measures import metrics
-from quorum.reports.measures.curves import Curve, daily_returns
+from quorum.reports.measures.curves import Curve
+from quorum.reports.measures.equity_marks import curve_of
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, Metric, measure
 from quorum.reports.measures.trades import Activity
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from tests.replay.fake_run import book_of
 
 START = 17_168 * NS_PER_DAY  # a Monday
 
@@ -24,7 +28,8 @@ def curve(*values: float, periods: int = 365) -> Curve:
     """Return a curve with one value per day."""
     times = np.array([START + i * NS_PER_DAY for i in range(len(values))], np.int64)
     worth = np.array(values)
-    return Curve(times, worth, daily_returns(times, worth, periods, np.arange(17_000, 18_000)), periods)
+    book = replace(book_of("X/USD@x"), periods_per_year=periods)
+    return curve_of(book, TradingDays(times // NS_PER_DAY - 1, times, 1), times, worth, worth)
 
 
 def activity(*nets: float, **changes: object) -> Activity:
@@ -34,7 +39,7 @@ def activity(*nets: float, **changes: object) -> Activity:
         traded_notional=30_000.0,
         fees=30.0,
         equity=np.array([1000.0, 2000.0]),
-        gross_exposure=np.array([500.0, 0.0]),
+        exposure=0.25,
         in_market_ns=NS_PER_DAY,
         span_ns=4 * NS_PER_DAY,
         orders=5,
@@ -155,18 +160,16 @@ def test_has_no_profit_factor_without_losing_trades() -> None:
     assert (got["profit_factor"], got["average_loss"], got["win_rate_pct"]) == (None, None, 100.0)
 
 
-def test_has_no_exposure_or_turnover_if_mean_equity_is_zero() -> None:
+def test_has_no_turnover_if_mean_equity_is_zero() -> None:
     got = measure(ACTIVITY_METRICS, activity(equity=np.array([100.0, -100.0])))
-    assert (got["gross_exposure_pct"], got["turnover"]) == (None, None)
+    assert got["turnover"] is None
 
 
 @given(st.lists(st.floats(-1e9, 1e9), min_size=1, max_size=80), st.lists(st.floats(-1e9, 1e9), max_size=30))
 def test_metrics_are_never_nan_or_infinite(values: list[float], nets: list[float]) -> None:
     values[0] = abs(values[0]) + 1
     equity = np.array(values)
-    both = measure(CURVE_METRICS, curve(*values)) | measure(
-        ACTIVITY_METRICS, activity(*nets, equity=equity, gross_exposure=np.abs(equity))
-    )
+    both = measure(CURVE_METRICS, curve(*values)) | measure(ACTIVITY_METRICS, activity(*nets, equity=equity))
     assert all(value is None or isfinite(value) for value in both.values())
 
 

@@ -190,7 +190,7 @@ def test_lists_rejections_breakers_texts_and_models(page: Page) -> None:
 
 def test_metrics_show_their_formulas(page: Page) -> None:
     (text,) = (each["meaning"] for each in chart(page)["figures"]["performance"] if each["label"] == "Sharpe ratio")
-    assert "mean(r) / sd(r) · √P; the risk-free rate is taken as zero" in text
+    assert "mean(x) / sd(x) · √P; x the daily returns less" in text
     assert "No value when there are fewer than 5 daily returns or no variance, or trading stopped early." in text
 
 
@@ -225,7 +225,7 @@ def test_a_run_without_trades_has_a_report(tmp_path: Path) -> None:
     assert "0.00 % without a trade in" in text
     assert text.count("No trade was made: the run spans only 0 bars, but the slow average needs 50;") == 1
     assert "No model was asked." in text
-    assert "With one daily return, annual figures say little." in text
+    assert "With 0 daily returns, annual figures say little." in text
 
 
 @pytest.mark.slow

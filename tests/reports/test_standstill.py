@@ -75,7 +75,7 @@ def test_a_stopped_run_is_measured_up_to_the_stop_and_not_annualized(tmp_path: P
     assert [stopped[name] for name in annual] == [None] * len(annual)
     assert None not in [idle[name] for name in annual]
     assert (stopped["time_in_market_pct"], idle["time_in_market_pct"]) == (25.0, 10.0)
-    assert stopped["gross_exposure_pct"] == pytest.approx(float(idle["gross_exposure_pct"] or 0) * 101 / 41, abs=1e-5)
+    assert stopped["gross_exposure_pct"] == pytest.approx(float(idle["gross_exposure_pct"] or 0) * 100 / 40, abs=1e-5)
     assert stopped["total_return_pct"] == idle["total_return_pct"]
 
 
@@ -93,7 +93,7 @@ def test_a_run_that_stops_between_two_marks_is_not_measured_up_to_the_next(tmp_p
     summary = finish(run.write(), {})
     share = 10_000 / summary.start_equity
     expected = {"max_drawdown_pct": 10 * share, "max_drawdown_days": 0.25}
-    expected |= {"gross_exposure_pct": 50 * share, "turnover": 0.95 * share}
+    expected |= {"gross_exposure_pct": 20 * share, "turnover": 0.95 * share}
     assert {name: summary.metrics[name] for name in expected} == pytest.approx(expected)
     assert summary.max_drawdown is not None
     assert summary.max_drawdown.trough_at == "2017-01-02T06:00:00.000Z"

@@ -1,4 +1,4 @@
-"""`quorum compare`: shows a run beside another run or its own backtest."""
+"""`quorum compare`: shows a run beside another run, a benchmark or its own backtest."""
 
 from __future__ import annotations
 
@@ -21,6 +21,10 @@ def compare(
     ctx: typer.Context,
     run: Annotated[Path, typer.Argument(metavar="RUN", help="Folder of a run.")],
     other: Annotated[Path | None, typer.Argument(metavar="[OTHER]", help="Folder of another run.")] = None,
+    benchmark: Annotated[
+        str | None,
+        typer.Option(help="Give alpha and beta against an instrument of the book, a run, or a CSV file of prices."),
+    ] = None,
     archive: Annotated[
         str | None,
         typer.Option(help="For a live run: archive or lake to backtest on. Without it, data is not measured."),
@@ -31,7 +35,7 @@ def compare(
     html: Annotated[Path | None, typer.Option(help="For a live run: write a page with the changed orders.")] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Show how a run differs from another run or from its own backtest.
+    """Show how a run differs from another run, a benchmark or its own backtest.
 
     Two runs: the settings and metrics that differ, and the first event that does. Nothing is replayed.
 
@@ -40,15 +44,38 @@ def compare(
 
     Example: quorum compare runs/btc runs/pair
 
+    Example: quorum compare runs/pair --benchmark BTC
+
     Example: quorum compare runs/live --archive archive --html gap.html
     """
-    if other is None:
+    if benchmark is not None:
+        refuse_options(ctx, "a benchmark", "other", "archive", "code", "html")
+        _compare_with_benchmark(run, benchmark, as_json)
+    elif other is None:
         from quorum.cli.backtest.compare_live import compare_with_backtest
 
         compare_with_backtest(run, archive, code or [], html, as_json)
     else:
         refuse_options(ctx, "two runs", "archive", "code", "html")
         _compare_runs(run, other, as_json)
+
+
+def _compare_with_benchmark(folder: Path, benchmark: str, as_json: bool) -> None:
+    from quorum.display.formats import measured
+    from quorum.reports.measures.metrics import METRICS
+    from quorum.research.run import Run
+
+    run = Run(folder)
+    compared = run.against(benchmark)
+    rows = compared.metrics.to_pylist()
+    if as_json:
+        print_json({"sentence": compared.sentence, "metrics": rows, "caveats": run.caveats})
+        return
+    say(compared.sentence)
+    named = ((METRICS[row["metric"]], row["book"], row["benchmark"]) for row in rows)
+    cells = ((metric.label, measured(own, metric.unit), measured(held, metric.unit)) for metric, own, held in named)
+    print_table(("metric", "this book", "benchmark"), cells)
+    print_caveats(run.caveats)
 
 
 def _compare_runs(a: Path, b: Path, as_json: bool) -> None:

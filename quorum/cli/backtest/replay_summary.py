@@ -25,6 +25,8 @@ SHOWN = (
     ("sharpe", "Sharpe"),
     ("sortino", "Sortino"),
     ("max_drawdown_pct", "max drawdown %"),
+    ("alpha_pct", "alpha %"),
+    ("beta", "beta"),
 )
 """Metrics that the table compares with buy and hold, and their labels."""
 FULLY_INVESTED_PCT = 100.0

@@ -1,4 +1,4 @@
-"""Equity curves: the book's, buy and hold for comparison, and their daily returns and drawdowns.
+"""Equity curves: the book's, buy and hold for comparison, and their monthly returns and drawdowns.
 
 Pure functions of arrays. Times are ns since 1970 (UTC), ascending; values are in the book's currency.
 """
@@ -19,7 +19,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.actions import ActionApplied
 
-LONGEST_WEEKEND_DAYS = 4
+ROUNDING = 1e-10
+"""A return that is this close to that of cash differs only because interest is rounded."""
 
 
 class Curve(NamedTuple):
@@ -27,12 +28,26 @@ class Curve(NamedTuple):
 
     times: Ints
     values: Floats
-    daily: tuple[float, ...]
-    """Returns from one UTC midnight to the next, as fractions; see `daily_returns`. Empty if trading stopped early."""
+    daily: Floats
+    """The return of each trading day, as a fraction. Empty if trading stopped early, or went on after ruin."""
+    cash: Floats
+    """What cash earned on the same days."""
+    market: Floats
+    """The benchmark's return on the same days."""
     periods_per_year: int
     """Number of such returns in a year; see `returns_per_year`."""
     is_stopped: bool = False
     """Whether trading stopped before the end of the run. If so, nothing is annualized."""
+
+    @property
+    def excess(self) -> Floats:
+        """The daily returns above those of cash."""
+        return above_cash(self.daily, self.cash)
+
+
+def above_cash(returns: Floats, cash: Floats) -> Floats:
+    """Return the excess returns. A day in cash has exactly none."""
+    return np.where((cash != 0) & (abs(returns - cash) < ROUNDING), 0.0, returns - cash)
 
 
 def _ending(times: Ints) -> Ints:
@@ -40,90 +55,17 @@ def _ending(times: Ints) -> Ints:
     return np.append(times[:1], times[1:] - 1)
 
 
-def daily_returns(times: Ints, values: Floats, periods_per_year: int, priced_days: Ints) -> tuple[float, ...]:
-    """Return the change from one UTC midnight to the next, as fractions, for each of the `counted_days`.
+def exchange_rates(times: Ints, prices: Mapping[str, tuple[Ints, Floats]], book: Book, rates: Rates, k: int) -> Floats:
+    """Return what a unit of the `k`-th instrument's currency is worth in the book's at each time.
 
-    Empty if equity was at or below zero at some midnight, because later returns are undefined.
+    A pair's first price also stands for the time before it.
     """
-    closes = _closes(times, values, counted_days(times, periods_per_year, priced_days))
-    return () if (closes[:-1] <= 0).any() else _changes(closes)
-
-
-def returns_on(days: Ints, times: Ints, values: Floats) -> tuple[float, ...]:
-    """Return one return for each of the days, whatever happened: ruin is -1, and the days after it are 0."""
-    closes = _closes(times, values, days)
-    return _changes(np.where(np.minimum.accumulate(closes) > 0, closes, 0.0))
-
-
-def counted_days(times: Ints, periods_per_year: int, priced_days: Ints) -> Ints:
-    """Return the days, since 1970, that have a return.
-
-    With 365 periods a year, every calendar day counts. With 252, only days of the market's week with a price count;
-    changes on other days are added to the counted day before them. If prices come less often than daily, as weekly bars
-    do, only their days count. The first day does not count if it has nothing but the starting price.
-    """
-    if len(times) == 0:
-        return times
-    days = _ending(times) // NS_PER_DAY
-    counted: Ints = np.arange(days[0], days[-1] + 1)
-    is_priced = np.isin(counted, priced_days)
-    if _usual_step(priced_days) > 1:
-        return counted[is_priced]
-    if periods_per_year == 365:  # noqa: PLR2004 - the book's own constant
-        return counted[1:] if is_priced.any() and not is_priced[0] else counted
-    is_open = is_priced & np.isin(_weekday(counted), _market_week(priced_days))
-    return counted[is_open if is_open.any() else is_priced]
-
-
-def returns_per_year(days: Ints | Sequence[int], periods_per_year: int) -> int:
-    """Return how many returns make a year: 52 if the `counted_days` are a week apart, the book's number if daily."""
-    step = _usual_step(days)
-    if step == 1:
-        return periods_per_year
-    steps = _steps(days)  # weekends and holidays lengthen some, and longer ones are holes in the data
-    mean = float(steps[steps <= step + LONGEST_WEEKEND_DAYS].mean())
-    return max(1, round(365 / (mean if step % 7 else max(mean, step))))  # a week that ends on Thursday is still one
-
-
-def _steps(days: Ints | Sequence[int]) -> Ints:
-    """Return the number of days from each distinct day to the next."""
-    steps: Ints = np.diff(np.sort(days))
-    return steps[steps > 0]
-
-
-def _usual_step(days: Ints | Sequence[int]) -> int:
-    """Return the median number of days from one to the next. A single step may be a weekend, and counts as 1."""
-    steps = np.sort(_steps(days))
-    return int(steps[(len(steps) - 1) // 2]) if len(steps) > 1 else 1
-
-
-def _closes(times: Ints, values: Floats, days: Ints) -> Floats:
-    """Return the first value, and the last one of each day."""
-    if len(days) == 0:
-        return values[:0]
-    last = np.append(np.searchsorted(_ending(times) // NS_PER_DAY, days[1:], side="left"), len(times)) - 1
-    return np.append(values[0], values[np.maximum(last, 0)])
-
-
-def _changes(closes: Floats) -> tuple[float, ...]:
-    before, after = closes[:-1], closes[1:]
-    return tuple((np.divide(after, before, out=np.ones(len(after)), where=before != 0) - 1).tolist())
-
-
-def _weekday(days: Ints) -> Ints:
-    """Return the weekdays of days since 1970, with Monday as 0. Day 0 was a Thursday."""
-    return (days + 3) % 7
-
-
-def _market_week(priced_days: Ints) -> Ints:
-    """Return the five weekdays on which a market's trading days end, in UTC.
-
-    They are Monday to Friday unless prices show otherwise. New York's daily bars close after midnight UTC, on Tuesday
-    to Saturday, and Gulf exchanges trade from Sunday to Thursday.
-    """
-    monday, friday = (bool((_weekday(priced_days) == day).any()) for day in (0, 4))
-    shift = 0 if monday and friday else -1 if monday else 1 if friday else 0
-    return (np.arange(5) + shift) % 7
+    worth = np.ones(len(times))
+    for place, is_inverse in rates.legs.get(rates.currency(k), ()):
+        at, rate = prices.get(book.instruments[place].id, (times[:1], np.ones(1)))
+        known = rate[np.maximum(at.searchsorted(times, "right") - 1, 0)]
+        worth = worth / known if is_inverse else worth * known
+    return worth
 
 
 def total_return(
@@ -220,11 +162,10 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
             searched, index = at, np.searchsorted(at, times, side="right") - 1
         fee = book.venue.at(instrument.id).in_bps(instrument, price[0], 1) / 1e4
         held = share / (1 + fee) * price[np.maximum(index, 0)] / price[0]
-        at_home = 0.0 if k in rates.bought_outright else share
-        for place, is_inverse in rates.legs.get(rates.currency(k), ()):
-            rate_at, rate = prices.get(book.instruments[place].id, (at[:1], np.ones(1)))
-            known = rate[np.maximum(rate_at.searchsorted(np.append(at[0], times), "right") - 1, 0)]
-            held = at_home + (held - at_home) * (known[0] / known[1:] if is_inverse else known[1:] / known[0])
+        if k in rates.foreign:
+            at_home = 0.0 if k in rates.bought_outright else share
+            rate = exchange_rates(np.append(at[0], times), prices, book, rates, k)
+            held = at_home + (held - at_home) * (rate[1:] / rate[0])
         worth += np.where(index >= 0, held, share)
     worth[:1] = cash
     return worth

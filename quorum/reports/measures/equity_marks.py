@@ -14,8 +14,9 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, subtract, total
 from quorum.agents.common.rates import Rates, converted
-from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.reports.measures.curves import Curve
+from quorum.reports.measures.trading_days import TradingDays, returns_per_year
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.storage.spool import Column
@@ -39,8 +40,6 @@ _AMOUNTS = attrgetter(*Marks._fields[1:])
 class Priced(NamedTuple):
     """When prices were available; nothing can be traded before the first or after the last. Times in ns."""
 
-    days: Ints
-    """Days since 1970 with a price after the first. Midnight belongs to the day that it ends."""
     first: int
     last: int
 
@@ -48,10 +47,7 @@ class Priced(NamedTuple):
     def at(cls, times: Sequence[Ints]) -> Priced:
         """Summarize the times of prices, which come in parts."""
         first, last = min((int(at.min()) for at in times), default=0), max((int(at.max()) for at in times), default=0)
-        is_priced = np.zeros(last // NS_PER_DAY + 1, np.bool_)
-        for at in times:
-            is_priced[(at[at > first] - 1) // NS_PER_DAY] = True
-        return cls(np.flatnonzero(is_priced), first, last)
+        return cls(first, last)
 
 
 class Marking:
@@ -154,11 +150,16 @@ def _closing(mark: Sequence[Decimal], last: PositionChanged, cash: Decimal, *not
     return equity, cash, unrealised, last.total_realised_pnl, last.total_fees, gross
 
 
-def curve_of(book: Book, priced: Priced, times: Ints, values: Floats, end: int | None = None) -> Curve:
-    """Build the curve that measures are computed from. `end` is when trading stopped early, in ns."""
-    periods = book.periods_per_year
-    if end is None:
-        yearly = returns_per_year(counted_days(times, periods, priced.days), periods)
-        return Curve(times, values, daily_returns(times, values, periods, priced.days), yearly)
-    count = int(np.searchsorted(times, end)) + 1  # the book is flat at the end, so the next mark has its equity then
-    return Curve(np.minimum(times[:count], end), values[:count], (), periods, is_stopped=True)
+def curve_of(book: Book, days: TradingDays, times: Ints, values: Floats, held: Floats, end: int | None = None) -> Curve:
+    """Build the curve that measures are computed from.
+
+    `held` is the value of buy and hold at the same times, and `end` is when trading stopped early, in ns.
+    """
+    yearly, none = returns_per_year(days.counted, book.periods_per_year), values[:0]
+    if end is not None:
+        count = int(np.searchsorted(times, end)) + 1  # the book is flat then, so the next mark has its equity
+        return Curve(np.minimum(times[:count], end), values[:count], none, none, none, yearly, is_stopped=True)
+    if (values[days.bounds(times)[:-1]] <= 0).any():  # later returns are undefined
+        return Curve(times, values, none, none, none, yearly)
+    daily, market = days.returns(times, values), days.returns(times, held)
+    return Curve(times, values, daily, days.cash_returns(times, book), market, yearly)

@@ -1,6 +1,6 @@
 """Standard performance measures of a run, each with its formula, its source and the cases in which it has no value.
 
-Sums are exact (`math.fsum`) and results are rounded to 6 decimals, so every machine prints the same figures. A measure
+Sums have a fixed order and results are rounded to 6 decimals, so every machine prints the same figures. A measure
 without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/metrics.md`.
 """
 
@@ -13,8 +13,11 @@ from itertools import groupby
 from math import fsum, isfinite, nan, sqrt
 from typing import Any, NamedTuple
 
+import numpy as np
+
+from quorum.agents.common.frame import Floats
 from quorum.display.formats import Unit
-from quorum.reports.measures.curves import Curve, Drawdown, deepest_drawdown
+from quorum.reports.measures.curves import Curve, Drawdown, above_cash, deepest_drawdown
 from quorum.reports.measures.trades import Activity
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
@@ -51,25 +54,34 @@ def measure(table: Sequence[Metric], sample: Curve | Activity) -> dict[str, floa
 
 def _value(metric: Metric, sample: Curve | Activity) -> float | None:
     try:
-        value = metric.compute(sample)
-    except (ZeroDivisionError, OverflowError):  # a ratio on an equity of 1e-200 is too large for a float
+        with np.errstate(over="raise", invalid="raise"):
+            value = metric.compute(sample)
+    except ArithmeticError:  # a ratio on an equity of 1e-200 is too large for a float
         return None
     if not isfinite(value):
         return None
     return value if isinstance(value, int) else round(value, 6) + 0.0  # + 0.0 turns -0.0 into 0.0
 
 
-def _mean(values: Sequence[float]) -> float:
-    return fsum(values) / len(values)
+def _sum(values: Sequence[float] | Floats) -> float:
+    """Add from left to right. The order of `np.sum` depends on the machine, and `fsum` would slow a sweep down."""
+    return float(np.cumsum(values)[-1]) if len(values) else 0.0
 
 
-def _deviation(values: Sequence[float]) -> float:
+def _mean(values: Sequence[float] | Floats) -> float:
+    return _sum(values) / len(values)
+
+
+def _deviation(values: Floats) -> float:
     """Return the sample standard deviation, or NaN for fewer than `MIN_RETURNS` values or no variance."""
     if len(values) < MIN_RETURNS:
         return nan
-    mean = _mean(values)
-    deviation = sqrt(fsum((value - mean) ** 2 for value in values) / (len(values) - 1))
-    return nan if deviation <= NEGLIGIBLE * max(map(abs, values)) else deviation
+    deviation = sqrt(_covariance(values, values))
+    return nan if deviation <= NEGLIGIBLE * abs(values).max() else deviation
+
+
+def _covariance(a: Floats, b: Floats) -> float:
+    return _sum((a - _mean(a)) * (b - _mean(b))) / (len(a) - 1)
 
 
 def _growth(curve: Curve) -> float:
@@ -84,13 +96,23 @@ def _cagr_pct(curve: Curve) -> float:
 
 
 def _daily_sharpe(curve: Curve) -> float:
-    return _mean(curve.daily) / _deviation(curve.daily)
+    return _mean(curve.excess) / _deviation(curve.excess)
 
 
 def _sortino(curve: Curve) -> float:
     if len(curve.daily) < MIN_RETURNS:
         return nan
-    return _mean(curve.daily) / sqrt(_mean([min(r, 0.0) ** 2 for r in curve.daily])) * sqrt(curve.periods_per_year)
+    return _mean(curve.excess) / sqrt(_mean(np.minimum(curve.excess, 0.0) ** 2)) * sqrt(curve.periods_per_year)
+
+
+def _beta(curve: Curve) -> float:
+    market = above_cash(curve.market, curve.cash)
+    return _covariance(curve.excess, market) / _deviation(market) ** 2
+
+
+def _alpha_pct(curve: Curve) -> float:
+    explained = _beta(curve) * _mean(above_cash(curve.market, curve.cash))
+    return (_mean(curve.excess) - explained) * curve.periods_per_year * 100
 
 
 def _deepest(curve: Curve) -> Drawdown:
@@ -110,7 +132,7 @@ def _longest_losing_streak(activity: Activity) -> int:
 
 
 def _turnover(activity: Activity) -> float:
-    mean = _mean(activity.equity.tolist())
+    mean = _mean(activity.equity)
     return activity.traded_notional / 2 / mean if mean > 0 else nan
 
 
@@ -145,7 +167,7 @@ CURVE_METRICS = (
         "sharpe",
         "Sharpe ratio",
         "ratio",
-        "mean(r) / sd(r) · √P; the risk-free rate is taken as zero",
+        "mean(x) / sd(x) · √P; x the daily returns less what the book's cash rate pays",
         lambda c: _daily_sharpe(c) * sqrt(c.periods_per_year),
         NO_VARIANCE,
         "Sharpe, The Sharpe Ratio, J. of Portfolio Management 21(1), 1994",
@@ -163,9 +185,9 @@ CURVE_METRICS = (
         "sortino",
         "Sortino ratio",
         "ratio",
-        "mean(r) / √mean(min(r, 0)²) · √P; the target is zero, the mean is over all days",
+        "mean(x) / √mean(min(x, 0)²) · √P; the target is the cash rate, the mean is over all days",
         _sortino,
-        f"{NO_VARIANCE}, or no day made a loss",
+        f"{NO_VARIANCE}, or no day earned less than cash",
         "Sortino and Price, Performance Measurement in a Downside Risk Framework, J. of Investing 3(3), 1994",
     ),
     Metric(
@@ -193,6 +215,16 @@ CURVE_METRICS = (
         "there is no CAGR, or equity never fell",
         "Young, Calmar Ratio: A Smoother Tool, Futures, October 1991 (there over 36 months)",
     ),
+    Metric(
+        "alpha_pct",
+        "Alpha, annualized",
+        "%",
+        "(mean(x) - beta · mean(m)) · P; x and m the daily returns of the book and of buy and hold, above cash",
+        _alpha_pct,
+        NO_VARIANCE,
+        "Jensen, The Performance of Mutual Funds in the Period 1945-1964, J. of Finance 23(2), 1968",
+    ),
+    Metric("beta", "Beta", "ratio", "cov(x, m) / var(m), against buy and hold", _beta, NO_VARIANCE, "Jensen 1968"),
 )
 """Measures of a `Curve`, computed for the book's equity and for buy and hold."""
 ACTIVITY_METRICS = (
@@ -271,9 +303,9 @@ ACTIVITY_METRICS = (
         "gross_exposure_pct",
         "Mean exposure",
         "%",
-        "mean of the positions' absolute notional / equity, over the equity marks up to the end of trading",
-        lambda a: _mean((a.gross_exposure / a.equity).tolist()) * 100 if (a.equity > 0).all() else nan,
-        "equity fell to zero",
+        "the positions' absolute notional / equity, weighted by time on the clock up to the end of trading",
+        lambda a: a.exposure * 100,
+        "the run has no length, or equity fell to zero",
     ),
     Metric("fees_paid", "Fees paid", "money", "sum of the fills' fees, rebates deducted", lambda a: a.fees, source=LOG),
     Metric(

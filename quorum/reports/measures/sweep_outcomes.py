@@ -80,6 +80,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """The book's return on each of the days, as a fraction."""
     market: tuple[float, ...] = ()
     """The return of buy and hold on each of the days."""
+    cash: tuple[float, ...] = ()
+    """What cash earned on each of the days; empty if it earns nothing."""
     warmed: bool | None = None
     """Whether earlier data sufficed to warm the indicators; None if the run failed."""
     trial: Trial | None = None
@@ -88,6 +90,11 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Measured only in an arena."""
     failure: str = ""
     """Why the run failed. The other results are then invalid."""
+
+    @property
+    def cash_returns(self) -> tuple[float, ...]:
+        """What cash earned on each of the days."""
+        return self.cash or (0.0,) * len(self.days)
 
     @property
     def traded_to_the_end(self) -> bool:

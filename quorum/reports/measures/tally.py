@@ -20,6 +20,7 @@ from quorum.reports.explain.evidence import LINKS, Reason
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.decisions import Decisions
 from quorum.reports.measures.equity_marks import Marking
+from quorum.reports.measures.exposure import Exposure
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.trades import Bookings, Trading
 from quorum.reports.measures.trading_watch import TradingWatch
@@ -54,7 +55,7 @@ class Tally:
     def __init__(self, run: RunDir, book: Book) -> None:
         self.book, self._run = book, run
         self.watch, self.decisions, self.marking, self.outcomes = TradingWatch(), Decisions(), Marking(), Outcomes()
-        self.trading, self.bookings = Trading(book), Bookings(book)
+        self.trading, self.bookings, self.exposure = Trading(book), Bookings(book), Exposure(book)
         self.orders = 0
         self._handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
         for fold in (self.watch, self.decisions, self.marking, self.outcomes, self):
@@ -117,7 +118,7 @@ class Tally:
         if reason.order and not booked.leaves_quantity:
             self._working.discard(booked.order)
         self.trading.add(booked, event, reason)
-        self.bookings.add(booked, event, reason)
+        self.exposure.add(self.bookings.add(booked, event, reason))
 
     def _find(self, topic: str, id: str) -> Event | None:
         """Return an event from memory. One that was forgotten too early costs a search of its file."""

@@ -95,8 +95,8 @@ class Bookings(Spool[Booked]):
         self._home, self._count = Rates(book).home, 0
         self._cash, self._reached = {self._home: book.cash}, defaultdict[str, int](int)
 
-    def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
-        """Add the next booking of the log."""
+    def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> Booked:
+        """Add the next booking of the log, and return it."""
         name, at, after = position.instrument, event.occurred_at, position.balances or {self._home: position.cash}
         cash = after.copy()
         for currency, before in self._cash.items():
@@ -120,6 +120,7 @@ class Bookings(Spool[Booked]):
             booked.bought = event.quantity - in_new_shares(event.held, event)
             booked.reasoning = DELISTED if event.action == "delisting" else "a split paid cash in lieu of a fraction"
         self.append(booked)
+        return booked
 
 
 class _Leg(msgspec.Struct, array_like=True, gc=False):
@@ -247,8 +248,8 @@ class Activity(NamedTuple):
     fees: float
     traded_notional: float
     equity: Floats
-    gross_exposure: Floats
-    """Gross exposure at the same marks as `equity`."""
+    exposure: float
+    """Mean over time of the positions' absolute notional / equity."""
     in_market_ns: int
     span_ns: int
     orders: int
@@ -513,8 +514,8 @@ class Trading:
         """Return the round trips that are still open."""
         return [self._open[name] for name in sorted(self._open)]
 
-    def activity(self, equity: Floats, gross_exposure: Floats, orders: int, start: int, end: int) -> Activity:
-        """Return the totals from `start` to `end`, in ns. `equity` and `gross_exposure` cover the same time."""
+    def activity(self, equity: Floats, exposure: float, orders: int, start: int, end: int) -> Activity:
+        """Return the totals from `start` to `end`, in ns. `equity` and `exposure` cover the same time."""
         since, until, places = np.asarray(self._spans.whole()).reshape(-1, 3).T
         nets = np.append(self._nets.whole(), [float(trip.net) for trip in self.closed])
         opened = np.array([trip.opened_at for trip in self._open.values()], np.int64)
@@ -524,7 +525,7 @@ class Trading:
             fees=float(self.fees),
             traded_notional=float(self.traded_notional),
             equity=equity,
-            gross_exposure=gross_exposure,
+            exposure=exposure,
             in_market_ns=_covered_ns(np.append(since, opened), np.append(until, np.full_like(opened, end))),
             span_ns=end - start,
             orders=orders,

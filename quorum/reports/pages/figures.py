@@ -43,7 +43,7 @@ def figures_of(summary: Summary, marks: tuple[Ints, Floats]) -> Figures:
     """Return the figures of a run with this summary and these equity marks."""
 
     def row(metric: Metric) -> Measure:
-        own, held = summary.metrics[metric.name], summary.buy_and_hold.get(metric.name)
+        own, held = summary.metrics.get(metric.name), summary.buy_and_hold.get(metric.name)
         meaning = f"{metric.formula}. Source: {metric.source}." + (metric.null and f" No value when {metric.null}.")
         currency = f" {summary.currency}" if metric.unit == "money" and own is not None else ""
         return Measure(metric.label, meaning, measured(own, metric.unit) + currency, measured(held, metric.unit))

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.reports.measures.curves import returns_per_year
 from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.trading_days import returns_per_year
 from quorum.reports.pages.arena import Standing
 from quorum.research.arena import significance
 from quorum.research.arena.entrants import COIN, HOLD
@@ -55,7 +55,8 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
     """Add the tests. Profit alone is no skill, because the book's rule may have made it."""
     run, votes = median_sample(samples), [each.votes for each in samples]
     yearly = returns_per_year(run.days, periods_per_year)
-    luck = judge(np.array(run.returns)[:, None], 0, trials, yearly, np.array(run.market), trades=run.trades)
+    own, market, cash = np.array((run.returns, run.market, run.cash_returns))
+    luck = judge(own[:, None], 0, trials, yearly, market, cash=cash[:, None], trades=run.trades)
     chance = significance.votes_p_value(significance.columns([each.days for each in votes]), trials)
     shown = SKILL if luck.finding == "skill" else PREDICTS
     return replace(

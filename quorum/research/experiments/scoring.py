@@ -8,9 +8,10 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.reports.measures.curves import Curve, returns_per_year
+from quorum.reports.measures.curves import Curve
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.measures.trading_days import returns_per_year
 from quorum.research.experiments.matrix_schema import RankBy
 from quorum.research.experiments.plan import Candidate
 from quorum.schemas.base import NS_PER_DAY
@@ -66,10 +67,10 @@ def winner(ranking: Sequence[Score]) -> Score | None:
 
 def chained(outcomes: Sequence[Outcome], periods_per_year: int) -> Metrics:
     """Measure runs as if each began with the equity at which the one before it ended."""
-    daily = tuple(change for outcome in outcomes for change in outcome.returns)
+    daily, cash, market = np.hstack([(each.returns, each.cash_returns, each.market) for each in outcomes])
     yearly = returns_per_year([at for outcome in outcomes for at in outcome.days], periods_per_year)
     times = np.arange(len(daily) + 1) * (365 * NS_PER_DAY // yearly)
-    metrics = measure(CURVE_METRICS, Curve(times, np.cumprod(1 + np.array((0.0, *daily))), daily, yearly))
+    metrics = measure(CURVE_METRICS, Curve(times, np.cumprod(1 + np.append(0.0, daily)), daily, cash, market, yearly))
     # Daily returns miss the lows within a day, which each run knows.
     depth = max(each.get(DRAWDOWN) or 0.0 for each in (metrics, *(outcome.metrics for outcome in outcomes)))
     growth = metrics["cagr_pct"]

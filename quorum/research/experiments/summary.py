@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Floats
 from quorum.display.formats import day, number, parse_iso, percent
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.curves import returns_per_year
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, sweep_caveats
+from quorum.reports.measures.trading_days import returns_per_year
 from quorum.research.experiments.experiment import Findings
 from quorum.research.experiments.folds import Folds, Holdout
 from quorum.research.experiments.matrix_schema import Matrix
@@ -133,7 +133,8 @@ def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
     )
     rows = [row for row, one in enumerate(ranking) if one.metrics]
     market = _on(days, [replace(outcome, returns=outcome.market) for outcome in runs[0]])
-    return Choice(chosen, rows, np.array(days), np.column_stack([_on(days, run) for run in runs]), market)
+    cash = np.column_stack([_on(days, [replace(each, returns=each.cash_returns) for each in run]) for run in runs])
+    return Choice(chosen, rows, np.array(days), np.column_stack([_on(days, run) for run in runs]), market, cash)
 
 
 def _on(days: Sequence[int], outcomes: Sequence[Outcome]) -> Floats:
@@ -215,10 +216,12 @@ def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods
         return None
     middle = sorted(range(len(paths)), key=lambda n: paths[n]["total_return_pct"] or 0.0)[(len(paths) - 1) // 2]
     tests = [found.tested[each][0] for each in folds.paths[middle]]
-    own, market = np.concatenate([one.returns for one in tests]), np.concatenate([one.market for one in tests])
+    own, market, cash = np.hstack([(one.returns, one.market, one.cash_returns) for one in tests])
     # No choice has seen these days, so they are a single trial.
     yearly = returns_per_year([at for one in tests for at in one.days], periods_per_year)
-    judged = verdict.judge(own[:, None], 0, 1, yearly, market, trades=sum(one.trades for one in tests))
+    judged = verdict.judge(
+        own[:, None], 0, 1, yearly, market, cash=cash[:, None], trades=sum(one.trades for one in tests)
+    )
     held = chained([replace(one, returns=one.market, metrics={}) for one in tests], periods_per_year)
     return MedianPath(middle, held, judged.figures)
 

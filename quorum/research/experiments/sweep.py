@@ -33,11 +33,12 @@ from quorum.replay.process_pool import DIED, Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.measures.caveats import of_fallback
-from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on, total_return
+from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.price_samples import PriceSampler, price_times
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, SettingsWatch, ranked
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.research.experiments.plain_books import is_plain
@@ -209,7 +210,7 @@ class SharedData:
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
         self._noted = source.unmodeled
-        self._sampled: dict[tuple[int, int], Prices] = {}
+        self._sampled: dict[tuple[int, ...], tuple[Prices, TradingDays]] = {}
         self._priced = Priced.at([*map(price_times, self.frames)])
 
     def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> Outcome:
@@ -268,31 +269,34 @@ class SharedData:
 
     def _measured(self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats) -> Outcome:
         """Complete an outcome that has only its counts."""
-        book, watch, priced, prices = run.desk.book, log.watch, self._priced, self._prices(run.desk.book)
-        start, end, days = int(times[0]), int(times[-1]), counted_days(times, book.periods_per_year, priced.days)
+        book, watch, (prices, days) = run.desk.book, log.watch, self._prices(run.desk.book)
+        start, end, cash = int(times[0]), int(times[-1]), days.cash_returns(times, book)
+        held = buy_and_hold(times, total_return(prices, watch.actions), book)
         return replace(
             counted,
             end_equity=float(equity[-1]),
-            metrics=measure(CURVE_METRICS, curve_of(book, priced, times, equity, watch.stopped_at(start, end))),
+            metrics=measure(CURVE_METRICS, curve_of(book, days, times, equity, held, watch.stopped_at(start, end))),
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
             unfunded=tuple(watch.unfunded(book, end)),
             unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book),
-            days=tuple(days.tolist()),
-            returns=returns_on(days, times, equity),
-            market=returns_on(days, times, buy_and_hold(times, total_return(prices, watch.actions), book)),
+            days=tuple(days.counted.tolist()),
+            returns=tuple(days.returns(times, equity).tolist()),
+            market=tuple(days.returns(times, held).tolist()),
+            cash=tuple(cash.tolist()) if cash.any() else (),
             warmed=run.warmed,
             trial=trial_of(book, start, end, counted.fills, float(equity[-1])),
         )
 
-    def _prices(self, book: Book) -> Prices:
-        """Return the prices at a book's marks."""
-        key = book.mark_every_min, book.features.bar_s
+    def _prices(self, book: Book) -> tuple[Prices, TradingDays]:
+        """Return the prices at a book's marks, and their days."""
+        key = book.mark_every_min, book.features.bar_s, book.periods_per_year, *(x.traded for x in book.instruments)
         if key not in self._sampled:
             sampler = PriceSampler(book)
             for frame, rows in zip(self.frames, accumulate(map(len, self.frames)), strict=True):
                 sampler.process(frame, rows)
-            self._sampled[key] = sampler.prices()
+            prices = sampler.prices()
+            self._sampled[key] = prices, TradingDays.of(book, prices)
         return self._sampled[key]
 
 

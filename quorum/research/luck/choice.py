@@ -19,10 +19,10 @@ from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.untrusted_paths import check_plain
 from quorum.reports.measures.caveats import of_intervals
-from quorum.reports.measures.curves import counted_days, returns_on, returns_per_year
 from quorum.reports.measures.sweep_outcomes import Outcome, ranked
+from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
-from quorum.reports.pages.results import priced_of, trial_of_run
+from quorum.reports.pages.results import trial_of_run
 from quorum.research.luck.verdict import Verdict, judge
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
@@ -58,6 +58,8 @@ class Choice(NamedTuple):
     days: Ints
     returns: Floats
     market: Floats
+    cash: Floats
+    """What cash earned, in the shape of `returns`."""
 
     def verdict(self, other_trials: int = 0) -> Verdict:
         """Judge the chosen run against the log of trials as it is now, and `other_trials` that it lacks."""
@@ -67,7 +69,7 @@ class Choice(NamedTuple):
         trials = max(count_trials(chosen.trials), chosen.trials_then) + other_trials
         column = self.rows.index(chosen.row)
         yearly = returns_per_year(self.days, chosen.periods_per_year)
-        verdict = judge(self.returns, column, trials, yearly, self.market, trades=chosen.trades)
+        verdict = judge(self.returns, column, trials, yearly, self.market, cash=self.cash, trades=chosen.trades)
         return msgspec.structs.replace(verdict, caveats=chosen.caveats)
 
 
@@ -82,8 +84,9 @@ def write_choice(choice: Choice | None, folder: Path) -> None:
         "day": np.tile(choice.days, len(choice.rows)).astype("datetime64[D]"),
         "return": choice.returns.T.ravel(),
         "buy_and_hold": np.tile(choice.market, len(choice.rows)),
+        "cash": choice.cash.T.ravel(),
     }
-    repeated = ["row", "day", "buy_and_hold"]
+    repeated = ["row", "day", "buy_and_hold", "cash"]
     # Compressed, a large sweep of idle runs would expand by more than `read_parquet` allows.
     pq.write_table(pa.table(columns), folder / RETURNS, compression="none", use_dictionary=repeated)
     chosen = msgspec.structs.replace(choice.chosen, trials_then=count_trials(choice.chosen.trials))
@@ -106,7 +109,8 @@ def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
         caveats=(*stopped, *of_intervals(book), *hindsight_caveats(book)),
     )
     returns = np.array([outcomes[row].returns for row in rows]).T
-    return Choice(chosen, rows, np.array(best.days), returns, np.array(best.market))
+    cash = np.array([outcomes[row].cash or np.zeros(len(best.days)) for row in rows]).T
+    return Choice(chosen, rows, np.array(best.days), returns, np.array(best.market), cash)
 
 
 def hindsight_caveats(book: Book) -> list[str]:
@@ -128,7 +132,9 @@ def read_choice(folder: Path) -> Choice:
         choice = _stored(folder) if is_stored else _of_run(Finished.read(folder))
     except (OSError, LookupError, TypeError, ValueError, pa.ArrowException, *UNREADABLE) as error:
         raise ArchiveError(f"{damaged} ({error}); run it again") from None
-    if choice.chosen.row not in choice.rows or not np.isfinite(choice.returns.sum() + choice.market.sum()):
+    if choice.chosen.row not in choice.rows or not np.isfinite(
+        (choice.returns - choice.cash).sum() + choice.market.sum()
+    ):
         raise ArchiveError(f"{damaged} (some are missing); run it again")
     return choice
 
@@ -138,18 +144,19 @@ def _stored(folder: Path) -> Choice:
     table = read_parquet((folder / RETURNS).read_bytes(), folder / RETURNS)
     rows, column = np.unique(table["row"].to_numpy(), return_inverse=True)
     days, day = np.unique(table["day"].to_numpy().astype(np.int64), return_inverse=True)
-    returns = table["return"].to_numpy().astype(float)[np.lexsort((column, day))].reshape(len(days), len(rows))
+    order = np.lexsort((column, day)).reshape(len(days), len(rows))
+    returns, cash = (table[name].to_numpy().astype(float)[order] for name in ("return", "cash"))
     market = np.empty(len(days))
     market[day] = table["buy_and_hold"].to_numpy()
-    return Choice(chosen, rows.tolist(), days, returns, market)
+    return Choice(chosen, rows.tolist(), days, returns, market, cash)
 
 
 def _of_run(run: Finished) -> Choice:
     path, book, summary = run.folder / "equity.parquet", run.book, run.summary
     table = read_parquet(path.read_bytes(), path, ["time", "equity", "buy_and_hold"])
     times = table["time"].cast(pa.int64()).to_numpy()
-    days = counted_days(times, book.periods_per_year, priced_of(RunDir(run.folder).prices()).days)
-    own, market = (np.array(returns_on(days, times, table[name].to_numpy())) for name in ("equity", "buy_and_hold"))
+    days = TradingDays.of(book, RunDir(run.folder).prices())
+    own, market = (days.returns(times, table[name].to_numpy()) for name in ("equity", "buy_and_hold"))
     partial = ["The run was interrupted, so only a part of its period is judged."] if summary.interrupted else []
     chosen = Chosen(
         row=0,
@@ -159,4 +166,4 @@ def _of_run(run: Finished) -> Choice:
         trials=(trial_of_run(book, summary),),
         caveats=(*partial, *summary.caveats, *of_intervals(book), *hindsight_caveats(book)),
     )
-    return Choice(chosen, [0], days, own[:, None], market)
+    return Choice(chosen, [0], days.counted, own[:, None], market, days.cash_returns(times, book)[:, None])

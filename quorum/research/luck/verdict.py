@@ -14,6 +14,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import Floats
+from quorum.reports.measures.curves import above_cash
 from quorum.research.luck import selection, sharpe
 from quorum.research.luck.selection import NOISE
 from quorum.research.luck.sharpe import Record
@@ -79,13 +80,19 @@ def judge(
     periods_per_year: int,
     benchmark: Floats | None = None,
     *,
+    cash: Floats | None = None,
     trades: int | None = None,
 ) -> Verdict:
     """Judge the column `chosen` of daily returns, which have one column for each run that it was chosen from.
 
     `trials` counts all different runs on the data, these included; the others are taken to be independent.
     `benchmark` has the daily returns of buy and hold, and `trades` is the number of the chosen run's round trips.
+    `cash` is what cash earned, in the shape of `returns`. Interest is no skill, so only the rest is judged.
     """
+    growth = float(np.prod(1 + returns[:, chosen]))
+    if cash is not None:
+        returns = above_cash(returns, cash)
+        benchmark = None if benchmark is None else above_cash(benchmark, cash[:, chosen])
     own, days = returns[:, chosen], len(returns)
     distinct = list({column.tobytes(): n for n, column in enumerate(returns.T) if column.any()}.values())
     trials = max(trials, len(distinct), 1)
@@ -95,7 +102,7 @@ def judge(
         return Verdict(finding="unknown", sentence=sentence, days=days, trials=trials)
     edges = returns if benchmark is None else edges_of(returns, benchmark)
     figures = _figures(own, edges[:, chosen], edges[:, distinct], trials - len(distinct), periods_per_year)
-    finding, sentence = _conclude(own, figures, subject, trials)
+    finding, sentence = _conclude(own, growth, figures, subject, trials)
     if finding == "skill":
         sentence += f" {ASSUMPTION}"
     return Verdict(finding=finding, sentence=sentence, days=days, trials=trials, figures=figures)
@@ -155,9 +162,11 @@ def _figures(own: Floats, edge: Floats, edges: Floats, other_trials: int, period
     )
 
 
-def _conclude(own: Floats, figures: Figures, subject: str, trials: int) -> tuple[Finding, str]:
-    if (growth := float(np.prod(1 + own))) <= 1:
+def _conclude(own: Floats, growth: float, figures: Figures, subject: str, trials: int) -> tuple[Finding, str]:
+    if growth <= 1:
         return "loss", f"No sign of skill: {subject} lost {100 * (1 - growth):.2f} % in {len(own):,} days."
+    if np.prod(1 + own) <= 1:
+        return "loss", f"No sign of skill: {subject} earned less than cash in {len(own):,} days."
     result = f"{subject} has a Sharpe ratio of {figures.sharpe:.2f}"
     if figures.edge_sharpe <= 0:
         return "market", f"The market, not skill: {result}, but holding its average position would have earned as much."

@@ -84,7 +84,7 @@ def test_an_unusable_log_warns_and_fails_no_run(
 def store(folder: Path) -> None:
     chosen = Chosen(row=2, name="size 5", trades=99, periods_per_year=365, trials=(trial(0), trial(1)))
     returns, market = np.hstack((run(0, seed=1), run(3))), run(0, seed=2)[:, 0]
-    write_choice(Choice(chosen, [0, 2], np.arange(365), returns, market), folder)
+    write_choice(Choice(chosen, [0, 2], np.arange(365), returns, market, 0 * returns), folder)
 
 
 @pytest.mark.slow

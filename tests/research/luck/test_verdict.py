@@ -5,9 +5,8 @@ import pytest
 
 from benchmarks.luck import WORLDS, claims
 from quorum.agents.common.frame import Floats
-from quorum.reports.measures.curves import returns_on
+from quorum.reports.measures.trading_days import changes
 from quorum.research.luck.verdict import judge
-from quorum.schemas.base import NS_PER_DAY
 
 
 def run(sharpe: float, days: int = 365, seed: int = 0) -> Floats:
@@ -71,7 +70,7 @@ def test_an_implausible_result_is_questioned() -> None:
 
 def test_ruin_is_final() -> None:
     equity = np.array([100.0, 50, -10, -30, 20])
-    assert returns_on(np.arange(4), np.arange(5) * NS_PER_DAY, equity) == (-0.5, -1, 0, 0)
+    assert tuple(changes(equity)) == (-0.5, -1, 0, 0)
 
 
 @pytest.mark.slow

@@ -1,0 +1,87 @@
+"""What a run's positions were worth over time, also between its equity marks. Times are in ns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+from math import fsum, nan
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.agents.common.rates import Rates
+from quorum.reports.measures.curves import exchange_rates
+from quorum.reports.measures.trades import Booked
+from quorum.schemas.book.book import Book
+from quorum.storage.rundir import Prices
+from quorum.storage.spool import Column
+
+
+class _Changes(NamedTuple):
+    """The changes of the `k`-th instrument's position, in order."""
+
+    k: int
+    at: Ints
+    known_at: Ints
+    quantity: Floats
+    price: Floats
+
+
+class Exposure:
+    """Collects the changes of a run's positions, in temporary files."""
+
+    def __init__(self, book: Book) -> None:
+        self._book, self._rates = book, Rates(book)
+        self._places = {each.id: k for k, each in enumerate(book.instruments)}
+        self._keys, self._amounts = Column[int]("q"), Column[float]("d")
+
+    def add(self, booked: Booked) -> None:
+        """Add the next booking of the log."""
+        if booked.quantity is not None:
+            is_inside_bar = bool(booked.order) and booked.observed_at == booked.at  # it precedes the bar's close
+            self._keys.extend((self._places[booked.instrument], booked.at - is_inside_bar, booked.observed_at))
+            self._amounts.extend((float(booked.quantity), float(booked.price)))
+
+    def known_at(self, times: Ints, prices: Prices) -> dict[str, Floats]:
+        """Return the signed notional of each traded instrument as the book knew it at these times, in its currency."""
+        worth = {each.id: np.zeros(len(times)) for each in self._book.instruments if each.traded}
+        for own in self._changes():
+            latest = own.known_at.searchsorted(times, "right") - 1
+            worth[self._book.instruments[own.k].id] = np.where(latest < 0, 0, self._worth(own, latest, times, prices))
+        return worth
+
+    def mean(self, times: Ints, equity: Floats, prices: Prices) -> float:
+        """Return the mean over time of absolute notional / equity; NaN if no time passed or equity fell to zero."""
+        if times[-1] == times[0] or (equity <= 0).any():
+            return nan
+        elapsed = (times - times[0]).astype(np.float64)
+        per_equity = np.append(0.0, (np.diff(times) / equity[:-1]).cumsum())  # the integral of 1 / equity
+        parts = []
+        for own in self._changes():
+            sampled, _ = self._samples(own, prices)
+            steps = np.sort(np.concatenate((own.at, sampled[sampled > own.at[0]])), kind="stable")
+            worth = self._worth(own, own.at.searchsorted(steps, "right") - 1, steps, prices)
+            weights = np.diff(np.interp(steps - times[0], elapsed, per_equity), append=per_equity[-1])
+            parts.append((abs(worth) * weights).cumsum()[-1])  # unlike `sum`, it adds in one order on every machine
+        return fsum(parts) / float(elapsed[-1])
+
+    def _changes(self) -> Iterator[_Changes]:
+        keys, amounts = np.asarray(self._keys.whole()).reshape(-1, 3), np.asarray(self._amounts.whole()).reshape(-1, 2)
+        order = keys[:, 0].argsort(kind="stable")
+        for k, (lo, hi) in enumerate(pairwise(keys[order, 0].searchsorted(np.arange(len(self._places) + 1)))):
+            if lo < hi:
+                (_, at, known_at), (quantity, price) = keys[order[lo:hi]].T, amounts[order[lo:hi]].T
+                yield _Changes(k, np.maximum.accumulate(at), known_at, quantity, price)
+
+    def _samples(self, own: _Changes, prices: Prices) -> tuple[Ints, Floats]:
+        return prices.get(self._book.instruments[own.k].id, (own.at, own.price))
+
+    def _worth(self, own: _Changes, latest: Ints, times: Ints, prices: Prices) -> Floats:
+        """Return the notional at each time, after the `latest` change. Its price counts until the next sample."""
+        at, sampled = self._samples(own, prices)
+        index = at.searchsorted(times, "right") - 1
+        price = np.where((index >= 0) & (at[index] > own.at[latest]), sampled[index], own.price[latest])
+        rate = exchange_rates(times, prices, self._book, self._rates, own.k)
+        worth: Floats = own.quantity[latest] * price * float(self._book.instruments[own.k].multiplier) * rate
+        return worth

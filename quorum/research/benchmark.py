@@ -1,0 +1,152 @@
+"""Measures a run against any benchmark: an instrument, another run, or a series of prices or returns."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import date
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import numpy as np
+import pyarrow as pa
+from pyarrow import csv
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.agents.common.rates import Rates
+from quorum.archive.importers.column_names import plain
+from quorum.reports.measures.curves import Curve, exchange_rates, total_return
+from quorum.reports.measures.metrics import CURVE_METRICS, MIN_RETURNS, measure
+from quorum.reports.measures.trading_days import TradingDays, changes, returns_per_year
+from quorum.reports.pages.results import Results
+from quorum.research.table import Displayed, Metrics, Table
+from quorum.schemas.base import NS_PER_DAY, base_of
+from quorum.schemas.errors import BookError
+
+UNDATED = -(2**31)
+"""The date of a first value that is not the close of a known day."""
+PRICE_COLUMNS = "adj_close", "close"
+
+
+class Growth(NamedTuple):
+    """The value of an investment at its start, and at the end of each later day. Dates are days since 1970."""
+
+    name: str
+    dates: Ints
+    values: Floats
+
+    @classmethod
+    def of(cls, name: str, days: TradingDays, returns: Floats) -> Growth:
+        """Compound the returns of a run's days."""
+        return cls(name, np.append(UNDATED, days.dates)[days.first :], np.append(1.0, 1 + returns).cumprod())
+
+    def starting_with(self, other: Growth) -> Growth:
+        """Take an unknown start from the other investment, if their first two returns have the same dates."""
+        if self.dates[0] == UNDATED and np.array_equal(self.dates[1:3], other.dates[1:3]):
+            return self._replace(dates=np.append(other.dates[0], self.dates[1:]))
+        return self if self.dates[0] != UNDATED else self._replace(dates=self.dates[1:], values=self.values[1:])
+
+
+class Benchmarked(Displayed):
+    """A run beside a benchmark, measured between the dates that both have.
+
+    Attributes:
+        alpha_pct: Yearly return, in percent, beyond what cash and the benchmark explain. None if that never moved.
+        beta: Slope of the run's returns on the benchmark's, both net of the cash rate. None like `alpha_pct`.
+        metrics: The measures of both curves, at the ends of those days.
+        sentence: What the benchmark is, and which days were compared.
+    """
+
+    def __init__(self, own: Growth, cash: Growth, benchmark: Growth, periods_per_year: int) -> None:
+        """`cash` has the dates of `own`. Raises BookError if too few dates are shared."""
+        other = benchmark.starting_with(own)
+        dates, mine, theirs = np.intersect1d(own.dates, other.dates, assume_unique=True, return_indices=True)
+        if len(dates) <= MIN_RETURNS:
+            lacking = np.setdiff1d(own.dates[1:], dates)
+            hint = f"it lacks {_text(lacking[0])}, so date it as in run.returns" if len(lacking) else "replay more days"
+            raise BookError(f"the benchmark shares fewer than {MIN_RETURNS} returns with the run; {hint}")
+        times = np.where(dates == UNDATED, dates[1] - 1, dates) * NS_PER_DAY
+        shared = (
+            changes(cash.values[mine]),
+            changes(other.values[theirs]),
+            returns_per_year(dates[1:], periods_per_year),
+        )
+        book, held = (
+            measure(CURVE_METRICS, Curve(times, values, changes(values), *shared))
+            for values in (own.values[mine], other.values[theirs])
+        )
+        self.alpha_pct, self.beta = book["alpha_pct"], book["beta"]
+        self.metrics = Metrics.beside(book, book=book, benchmark=held)
+        self.sentence = (
+            f"{own.name} against {other.name}, on {len(dates) - 1:,} of the run's {len(own.dates) - 1:,} days, from"
+            f" {_text(dates[1])} to {_text(dates[-1])}."
+        )
+
+    def _parts(self) -> Sequence[str | Table]:
+        return self.sentence, self.metrics
+
+
+def instrument_named(name: str, instruments: Sequence[str]) -> str | None:
+    """Return the id of the one instrument with this id or symbol, if there is one."""
+    found = [each for each in instruments if name in (each, base_of(each), each.partition("@")[0])]
+    return found[0] if len(found) == 1 else None
+
+
+def of_instrument(name: str, results: Results) -> Growth:
+    """Return the growth of a run's instrument with its dividends, in the book's currency and without costs."""
+    book, prices = results.book, total_return(results.prices, results.trading.actions)
+    if name not in prices or not len(prices[name][0]):
+        raise BookError(f"{name} has no price in this run; choose another benchmark")
+    (at, price), days = prices[name], TradingDays.of(book, prices, name)
+    rate = exchange_rates(at, prices, book, Rates(book), results.summary.instruments.index(name))
+    return Growth.of(name, days, days.returns(at, price * rate))
+
+
+def of_file(path: Path) -> Growth:
+    """Read a CSV file like the frame of `of_frame`."""
+    try:
+        names = csv.open_csv(path).schema.names  # as times, local dates would be converted to UTC
+        table = csv.read_csv(path, convert_options=csv.ConvertOptions(column_types={names[0]: pa.string()}))
+        dates = pa.array([date.fromisoformat(text[:10]) for text in table[0].to_pylist()], pa.date32())
+    except (OSError, ValueError, pa.ArrowException) as error:
+        raise BookError(f"{path}: a benchmark must be CSV whose rows begin with YYYY-MM-DD ({error})") from None
+    return of_frame(table.set_column(0, names[0], dates), path.name)
+
+
+def of_frame(frame: Any, name: str = "the given series") -> Growth:
+    """Read dated numbers: prices if all are above zero, or else returns as fractions. Raises BookError."""
+    dates, values = _columns(frame)
+    is_priced = bool((values > 0).all())
+    if (wrong := np.flatnonzero(np.isinf(values) | (values < -1))).size:
+        at, value = _text(dates[wrong[0]]), values[wrong[0]]
+        raise BookError(f"the benchmark has {value:g} on {at}; pass prices, or returns as fractions, not in percent")
+    if not is_priced:
+        if np.median(values) > 1:
+            raise BookError(f"the benchmark has no price above zero on {_text(dates[values <= 0][0])}; drop that row")
+        dates, values = np.append(UNDATED, dates), np.append(1.0, 1 + values).cumprod()
+    is_last = np.append(np.diff(dates) > 0, True)
+    return Growth(f"the {'prices' if is_priced else 'returns'} of {name}", dates[is_last], values[is_last])
+
+
+def _columns(frame: Any) -> tuple[Ints, Floats]:
+    """Return the local dates and the numbers of the rows that have both, by time."""
+    shape = "a benchmark must be an instrument, a run, or a series with dates and one column of numbers, or a `close`"
+    try:
+        table = pa.table(frame.to_frame("close") if hasattr(frame, "to_frame") else frame)
+    except (TypeError, ValueError, pa.ArrowException):
+        raise BookError(shape) from None
+    times = [x.name for x in table.schema if pa.types.is_timestamp(x.type) or pa.types.is_date(x.type)]
+    numbers = [x.name for x in table.schema if pa.types.is_floating(x.type) or pa.types.is_integer(x.type)]
+    numbers = [name for wanted in PRICE_COLUMNS for name in numbers if plain(name) == wanted][:1] or numbers
+    if not times or len(numbers) != 1:
+        raise BookError(shape)
+    at, column = table.select([times[0], *numbers]).drop_null().sort_by(times[0]).columns
+    dates, values = at.cast(pa.date32()).to_numpy().astype(np.int64), column.to_numpy().astype(np.float64)
+    if (twice := np.flatnonzero(np.diff(at.to_numpy().astype(np.int64)) == 0)).size:
+        raise BookError(f"the benchmark has two rows for one time on {_text(dates[twice[0]])}; keep one")
+    if not (is_known := ~np.isnan(values)).any():
+        raise BookError(shape)
+    return dates[is_known], values[is_known]
+
+
+def _text(day: int) -> str:
+    return str(np.datetime64(int(day), "D"))

@@ -1,0 +1,66 @@
+"""The chart with which a run displays itself. It is plain SVG, so it needs no script, extension or network."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from math import ceil, floor, log10
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.display.formats import day, moment
+from quorum.reports.measures.curves import drawdowns
+from quorum.reports.pages.figures import downsample
+from quorum.research.charts import palette
+from quorum.schemas.base import NS_PER_DAY
+
+WIDTH, HEIGHT, LEFT, RIGHT = 760, 360, 72, 750
+ANCHORS = "start", "middle", "middle", "middle", "end"
+"""Of the labels on the time axis."""
+
+
+class Sketch(NamedTuple):
+    """The return of a book and of buy and hold, above the book's drawdown. Times are in ns."""
+
+    times: Ints
+    equity: Floats
+    held: Floats
+
+    def _repr_html_(self) -> str:
+        times, colors = self.times, palette()
+        if times[-1] == times[0]:
+            return ""
+        book, held = (100 * (each / each[0] - 1) for each in (self.equity, self.held))
+        parts = [
+            *_pane(times, {colors["hold"]: held, colors["book"]: book}, 30, 240),
+            *_pane(times, {colors["loss"]: -100 * drawdowns(self.equity)}, 264, 334),
+        ]
+        for n, (name, color) in enumerate((("Book", "book"), ("Buy and hold", "hold"), ("Drawdown", "loss"))):
+            parts.append(f'<text x="{LEFT + 130 * n}" y="14"><tspan fill="{colors[color]}">■</tspan> {name}</text>')
+        count = len(ANCHORS)
+        label = day if times[-1] - times[0] > count * NS_PER_DAY else moment
+        ticks = zip(np.linspace(LEFT, RIGHT, count), np.linspace(times[0], times[-1], count), ANCHORS, strict=True)
+        parts += (f'<text x="{x}" y="{HEIGHT - 6}" text-anchor="{to}">{label(int(at))}</text>' for x, at, to in ticks)
+        return (
+            f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" role="img"'
+            ' aria-label="Return and drawdown" fill="currentColor" style="max-width: 100%; font: 12px sans-serif">'
+            f"{''.join(parts)}</svg>"
+        )
+
+
+def _pane(times: Ints, curves: Mapping[str, Floats], top: int, bottom: int) -> Iterator[str]:
+    """Yield a grid at round percentages, and the curves, which are given by color."""
+    high = max(each.max() for each in curves.values())
+    low = min(high - 0.01, *(each.min() for each in curves.values()))
+    least = (high - low) * 25 / (bottom - top)  # pixels between two labels
+    step = next(x for n in (1, 2, 5, 10) if (x := n * 10.0 ** floor(log10(least))) >= least)
+    for n in range(ceil(low / step), floor(high / step) + 1):
+        y = np.interp(n * step, (low, high), (bottom, top))
+        yield f'<path d="M{LEFT} {y:.1f}H{RIGHT}" stroke="currentColor" opacity="0.15"/>'
+        yield f'<text x="{LEFT - 6}" y="{y + 4:.1f}" text-anchor="end">{n * step:,g} %</text>'
+    for color, curve in curves.items():
+        at, values = downsample(times, curve, WIDTH)
+        xs, ys = np.interp(at, times[[0, -1]], (LEFT, RIGHT)), np.interp(values, (low, high), (bottom, top))
+        points = " ".join(map("{:.1f},{:.1f}".format, xs, ys))
+        yield f'<polyline points="{points}" fill="none" stroke="{color}" stroke-width="1.3"/>'

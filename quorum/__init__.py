@@ -22,7 +22,7 @@ _MODULES = {
     "replay": "quorum.research.backtest",
     "sweep": "quorum.research.backtest",
     "history": "quorum.strategies.host.history",
-    "model": "quorum.strategies.host.models",
+    "columns": "quorum.strategies.columns.definition",
     "QuorumError": "quorum.schemas.errors",
 }
 """Public name to the module that defines it. The imports below repeat this for editors and type checkers."""
@@ -57,8 +57,8 @@ if TYPE_CHECKING:
     from quorum.research.run import Run as Run
     from quorum.research.table import Table as Table
     from quorum.schemas.errors import QuorumError as QuorumError
+    from quorum.strategies.columns.definition import columns as columns
     from quorum.strategies.host.history import history as history
-    from quorum.strategies.host.models import model as model
 else:
     __all__ = list(_MODULES)
 

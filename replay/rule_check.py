@@ -29,6 +29,7 @@ from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.strategies.confined_process import TOO_SLOW, bounded
+from quorum.strategies.host.columns import Columns
 from quorum.strategies.host.errors import described
 from quorum.strategies.host.host import Host
 
@@ -119,11 +120,16 @@ class _Trial:
             run = Backtest(self._book, Data((market.cut(*each) for each in pairwise(edges)), self._texts), sink=self)
         frames = iter(run)
         try:
+            with bounded(MAX_CPU_S):
+                run.foresee()
+            foreseen = columns.foreseen if (columns := _columns_of(run)) else {}
             for row in edges:
                 with bounded(MAX_CPU_S):
                     if row in restarts:
                         saved, run.strategy = run.strategy.snapshot(), Host(run.desk)
                         run.strategy.restore(saved)
+                        if (columns := _columns_of(run)) and row + 1 not in restarts:  # else it answers as it does live
+                            columns.foreseen = foreseen
                     next(frames, None)
         except (BookError, ArchiveError):
             raise
@@ -137,6 +143,10 @@ class _Trial:
 
     def derived(self, event: Event) -> None:
         self._events.append(event)
+
+
+def _columns_of(run: Backtest) -> Columns | None:
+    return run.strategy.strategy.columns if isinstance(run.strategy, Host) and run.strategy.strategy else None
 
 
 def _failure(error: Exception) -> QuorumError:

@@ -107,7 +107,10 @@ class Past:
 
     def warm_inputs(self, inputs: Inputs) -> bool:
         """Warm a strategy's indicators and history. Return whether the data sufficed. Raises ArchiveError."""
-        source, _ = self._latest(inputs.desk.bar_s, max(*inputs.bars_needed(), inputs.bars_of_history // SETTLED))
+        bar_s, kept = inputs.desk.bar_s, inputs.bars_of_history
+        if inputs.rows and not inputs.rows.most:  # its answers may depend on every earlier bar
+            kept = (self._end - self._first) // (bar_s * NS_PER_S)
+        source, _ = self._latest(bar_s, max(*inputs.bars_needed(), kept // SETTLED))
         frames = source.unsplit_frames(in_latest_shares=True) if source else ()
         self._continue_bars(inputs.desk)
         try:
@@ -117,7 +120,7 @@ class Past:
                 f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
             ) from None
         listed = (each for each in compress(inputs.desk.listed, self._members) if each.name in past.instruments)
-        return all(inputs.indicators.are_ready(inputs.read, each.index) for each in listed)
+        return all(inputs.is_warm(each.index) for each in listed)
 
     @cached_property
     def _actions(self) -> list[ActionTaken]:

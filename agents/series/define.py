@@ -132,7 +132,7 @@ class Constants:
 class Definition:
     """A decorated function. Calling it with settings returns a series."""
 
-    role: Literal["rule", "portfolio", "model", "indicator", "formula"]
+    role: Literal["rule", "portfolio", "columns", "indicator", "formula"]
     function: Function
     every_s: int = 0
     reenters: bool = True
@@ -141,12 +141,11 @@ class Definition:
         code = self.function.__code__
         if code.co_kwonlyargcount or code.co_flags & 0b1100:  # *args, **kwargs
             raise TypeError(f"{self.name} must have plain parameters, without `*` or `**`")
-        second = "fitted" if self.role == "model" else "last"
         if self.role == "portfolio":
             if code.co_varnames[: code.co_argcount][:1] != ("day",):
                 raise TypeError(f"{self.name} must begin with the parameter `day`")
-        elif self.role != "formula" and code.co_varnames[: code.co_argcount][1:2] != (second,):
-            raise TypeError(f"{self.name} must begin with the parameters `bar, {second}`")
+        elif self.role != "formula" and code.co_varnames[: code.co_argcount][1:2] != ("last",):
+            raise TypeError(f"{self.name} must begin with the parameters `bar, last`")
 
     @property
     def name(self) -> str:

@@ -16,7 +16,7 @@ from quorum.schemas.errors import BookError
 
 
 def read_code(path: Path) -> Code:
-    """Read a Python file, with the digests of the files that its `@model` names. Runs nothing. Raises BookError."""
+    """Read a Python file, with the digests of the files that its `@columns` names. Runs nothing. Raises BookError."""
     code = read_source(path)
     names = _model_files(code)
     if names is None:
@@ -56,14 +56,15 @@ def copy_verified(file: Weights, source: Path, target: Path) -> None:
 
 
 def _model_files(code: Code) -> list[str] | None:
-    """Return the names in `@model(files=[...])`, or None if the file has no model."""
+    """Return the names in `@columns(files=[...])`, or None if the file has no model."""
     try:
         body = ast.parse(code.source).body
     except (SyntaxError, ValueError, RecursionError, MemoryError):
         return None  # reported when the file is loaded
     for mark in (each for node in body if isinstance(node, ast.FunctionDef) for each in node.decorator_list):
         call = mark if isinstance(mark, ast.Call) else ast.Call(mark, [], [])
-        if ast.unparse(call.func) in ("model", "quorum.model"):
+        loads = any(each.arg in ("files", "load", None) for each in call.keywords)
+        if ast.unparse(call.func) in ("columns", "quorum.columns") and loads:
             listed = [each.value for each in call.keywords if each.arg in ("files", None)]
             items = [item for each in listed for item in getattr(each, "elts", [None])]
             names = [item.value for item in items if isinstance(item, ast.Constant) and isinstance(item.value, str)]

@@ -1,4 +1,4 @@
-"""Computes the rows that a book's `@model` would receive, to train it on."""
+"""Computes the rows that a book's `@columns` function would receive, to train it on."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats
 from quorum.agents.series.define import Bar
+from quorum.agents.series.graph import Input
 from quorum.archive.reader.archive import Archive
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.strategies.host.errors import as_book_error
 from quorum.strategies.host.inputs import Parameters
 from quorum.strategies.host.loading import load_file, rule_in
-from quorum.strategies.host.models import feature_names
 from quorum.strategies.host.playback import Playback
 from quorum.strategies.host.published import require_series
 
@@ -28,7 +28,9 @@ class FeatureRows:
         with as_book_error(code.file):
             self._playback = Playback(book, Parameters.of(rule_in(code, load_file(code)), book))
             self._file, self.inputs = code.file, self._playback.inputs
-            self.names = tuple(feature_names(self.inputs))
+            if not self.inputs.rows:
+                raise TypeError("only a function marked with @columns has features")
+            self.names = tuple(name for name, each in self.inputs.arguments.items() if type(each) is Input)
 
     def table(self, archive: Archive) -> Floats:
         """Return a row for each bar on which all features have a value. Raises QuorumError."""

@@ -1,4 +1,4 @@
-"""`quorum.features`: the columns that a book's `@model` receives, to train it on."""
+"""`quorum.features`: the columns that a book's `@columns` function receives, to train it on."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def features(
     end: str | date | None = None,
     **changes: object,
 ) -> Table:
-    """Return the rows that a replay would pass to the book's `@model`, whose files need not exist yet.
+    """Return the rows that a replay would pass to the book's `@columns` function, whose files need not exist yet.
 
     The columns are the fields of `bar`, and then the model's features. Rows are in order of time, so instruments
     alternate. The arguments are those of `quorum.replay`. Raises QuorumError if the book or the archive cannot be used.
@@ -46,7 +46,7 @@ def features(
             code = replace(read_source(path.parent / name), files=())
             admit({path.parent / name: code})
         case _:
-            raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
+            raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with @columns")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
     sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code)
     Past(sources.archive, built, sources.start_ns).warm_inputs(made.inputs)

@@ -52,6 +52,8 @@ class History:
         if inputs:
             self.needed = max(self.needed, *inputs.bars_needed())
             self.wanted = max(self.wanted, self.needed * SETTLED, inputs.bars_of_history)
+            if inputs.rows:
+                inputs.rows.most = inputs.rows.wanted  # more may not fit into the message
 
     def events(
         self,

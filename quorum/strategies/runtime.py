@@ -14,7 +14,7 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.strategies.host.host import Host
-from quorum.strategies.host.loading import Load, load_file
+from quorum.strategies.host.loading import Load, is_function, load_file
 from quorum.strategies.library import library
 
 BAR_BYTES = 80
@@ -28,7 +28,9 @@ class UntrustedError(BookError):
         """Name the file, the machine, and the way out."""
         self.code = code
         super().__init__(
-            f"{code} is not trusted on {gethostname()}; read that version of the file, then run"
+            f"{code} was a function, which only its notebook can run; continue there, or replay it from a file"
+            if is_function(code)
+            else f"{code} is not trusted on {gethostname()}; read that version of the file, then run"
             " `quorum strategy trust FILE` there"
         )
 
@@ -73,7 +75,9 @@ def check_live_code(book: Book) -> None:
     if strategy := Host(started(book)).strategy:
         inputs = strategy.inputs
         bars = len(inputs.graph.timeframes) + max([each.most or 0 for each in inputs.histories], default=0)
-        if (size := len(pack(strategy.saved().inputs)) + BAR_BYTES * bars * len(book.instruments)) > MAX_BLOB_BYTES:
+        size = len(pack(strategy.saved().inputs)) + BAR_BYTES * bars * len(book.instruments)
+        size += inputs.rows.wanted * inputs.rows.bytes_per_bar if inputs.rows else 0
+        if size > MAX_BLOB_BYTES:
             raise BookError(
                 f"{book.name} cannot run live: its indicators and history take {size:,} bytes, and the message that"
                 f" warms them up has room for {MAX_BLOB_BYTES:,}; use fewer instruments, or shorter windows"

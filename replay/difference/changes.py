@@ -189,7 +189,7 @@ def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> Ru
     if isinstance(rule, str):
         return RuleOption(name, BUILT_IN_RULES.get(rule, _EXTERNAL), [])
     about, series = ["A rule of your own."], None
-    if rule.files is None:  # loading a @model would run its libraries
+    if rule.files is None:  # loading a model would run its libraries
         require_trusted(rule)
         defined = live()(rule)
         found = rule_in(rule, defined)
@@ -216,11 +216,12 @@ def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]
             yield inner, f"The `{name}` of `{inner.rpartition('.')[0]}`."
 
 
-def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> Book:
+def changed_book(book: Book, change: Change, rule_file: Code | None = None, named: Collection[Code] = ()) -> Book:
     """Return a run's book with a change. `rule_file` is a rule that the user named on the command line.
 
-    The result is safe to replay, wherever the run came from: it asks no outside model, and its rules are trusted.
-    Raises BookError otherwise, and if the change is not allowed or the settings contradict each other. Runs no code.
+    The result is safe to replay, wherever the run came from: it asks no outside model, and its rules are trusted or
+    `named`. Raises BookError otherwise, and if the change is not allowed or the settings contradict each other. Runs no
+    code.
     """
     check_allowed(book, change.settings)
     data = msgspec.to_builtins(book)
@@ -243,7 +244,7 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
     changed = parse_book(data)
     for code in (changed.strategy.rule, changed.risk.code):
         if isinstance(code, Code):
-            require_trusted(code, [rule_file] if rule_file else [])
+            require_trusted(code, [rule_file, *named] if rule_file else named)
     return changed
 
 

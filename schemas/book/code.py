@@ -13,6 +13,7 @@ from quorum.schemas.book.weights import Weights
 from quorum.schemas.fields import Length, Name
 
 MAX_SOURCE_CHARS = 50_000
+_MARKS_WEIGHTS = re.compile(r"^@(quorum\.)?(portfolio\b|columns\((.|\n\s)*\bweights ?= ?True)", re.MULTILINE)
 
 
 class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -23,7 +24,7 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     sha256: Name
     source: Annotated[str, Meta(extra={"length": Length(0, MAX_SOURCE_CHARS, lines=True)})]
     files: tuple[Weights, ...] | None = None
-    """The files that its `@model` names; None if it has no model."""
+    """The files that its `@columns` names; None if it loads no model."""
 
     def __post_init__(self) -> None:
         """Refuse a source that does not match the digest, because code is trusted by its digest."""
@@ -36,8 +37,8 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
     @property
     def has_portfolio(self) -> bool:
-        """Whether it marks a function with `@portfolio`. That is known without running it."""
-        return self.files is None and re.search(r"^@(quorum\.)?portfolio\b", self.source, re.MULTILINE) is not None
+        """Whether it marks a function that returns weights. That is known without running it."""
+        return _MARKS_WEIGHTS.search(self.source) is not None
 
     @property
     def sees_symbols(self) -> bool:
@@ -46,7 +47,7 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
     @property
     def reads_places(self) -> bool:
-        """Whether its rule or model may tell instruments apart by their places in the book."""
+        """Whether its rule may tell instruments apart by their places in the book."""
         return re.search(r"(?<!entry)\.instrument\b|(?<!def )\bother\(", self.source) is not None
 
     @classmethod

@@ -11,7 +11,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.instrument import Instrument, implied_by, times_of
 from quorum.schemas.book.lessons import known_conditions
-from quorum.schemas.book.model import model_of
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.currencies import SUBUNITS, currency_of, is_same_money
@@ -128,7 +127,7 @@ def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     exits, strategy = book.exits, book.strategy
     gains = [level.at_atr for level in exits.take_profits]
-    may_have_stop = strategy.stop_atr or not (isinstance(strategy.rule, str) or model_of(book))
+    may_have_stop = strategy.stop_atr or not isinstance(strategy.rule, str)
     if any(EXITS[setting].needs_stop for setting in exits.in_use) and not may_have_stop:
         yield "exits", "a managed position needs a stop from its first fill on; set strategy.stop_atr"
     if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):

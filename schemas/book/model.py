@@ -1,4 +1,4 @@
-"""Finds a book's `@model` without running it."""
+"""Finds a book's trained model without running it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,6 @@ from quorum.schemas.book.code import Code
 
 
 def model_of(book: Book) -> Code | None:
-    """Return the book's rule if it is a file with a `@model`."""
+    """Return the book's rule if it is a file whose `@columns` loads a model."""
     rule = book.strategy.rule
     return rule if isinstance(rule, Code) and rule.files is not None else None

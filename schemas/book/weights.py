@@ -18,7 +18,7 @@ class Trained(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class Weights(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A GGUF file, or a file of a `@model`. In a BOOK.yaml, a path relative to the book stands in its place."""
+    """A GGUF file, or a file of a `@columns`. In a BOOK.yaml, a path relative to the book stands in its place."""
 
     path: Name
     """Absolute path on the machine that runs the model."""

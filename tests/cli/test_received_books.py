@@ -35,10 +35,10 @@ from tests.replay.cassettes import bars
 
 KEY = "planted-4711"
 VOTER = "def vote(question): return dict(action='BUY', confidence=1, reasoning='up')\n"
-MODEL = "from quorum import model\n@model\ndef wanted(bar, fitted): return bar.close * 0 + 1\n"
+MODEL = "from quorum import columns\n@columns(frame='numpy')\ndef wanted(bar, fitted): return bar.close * 0 + 1\n"
 PICKLED = MODEL.replace(
-    "@model",
-    "import pathlib, pickle\n@model(files=['w.pkl'], load=lambda p: pickle.loads(pathlib.Path(p).read_bytes()))",
+    "@columns(",
+    "import pathlib, pickle\n@columns(files=['w.pkl'], load=lambda p: pickle.loads(pathlib.Path(p).read_bytes()), ",
 )
 RULE = "from quorum import LONG, rule\n@rule\ndef wanted(bar, last): return LONG\n"
 CHECK = "from quorum import risk_check\n@risk_check\ndef fine(entry, account): return None\n"

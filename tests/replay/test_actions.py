@@ -183,10 +183,10 @@ def wanted(bar, last, mean=ema(5), stop=sar(), size=atr(3), flow=obv() - ema(4, 
     return Want(side, stop=bar.close - side * size, target=bar.close + 3 * side * size)
 """
 MODEL = """import numpy as np
-from quorum import model
+from quorum import columns
 from quorum.indicators import roc
-@model(load=lambda: None)
-def wanted(bar, fitted, rise=roc(5)):
+@columns(frame="numpy")
+def wanted(bars, rise=roc(5)):
     return np.sign(rise)
 """
 

@@ -15,10 +15,10 @@ from tests.cli.commands import EXAMPLES
 BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 SOURCE = """\
 import numpy as np
-from quorum import model
+from quorum import columns
 from quorum.indicators import close, rank, rsi, sentiment, window
 
-@model(files=["level.txt"], load=np.loadtxt)
+@columns(frame="numpy", files=["level.txt"], load=np.loadtxt)
 def wanted(bar, fitted, strength={feature}, size=1.0):
     return {answer}
 """

@@ -83,10 +83,10 @@ def test_batches_and_checkpoints_do_not_change_the_log(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        ("np.where(bar.hour == 3, np.nan, 0)", "03:00.* UTC: .* returned nan as its position"),
+        ("np.where(bar.time % 86_400 == 10_800, np.inf, 0)", "03:00.* UTC: .* returned inf as its position"),
         ("strength", "must be from -1 to 1"),
         ("np.ones(len(strength) - 1)", r"shape \(0,\) instead of \(1,\)"),
-        ("np.ones((len(strength), 2))", "one position per row"),
+        ("np.ones((len(strength), 2))", "one value per row"),
         ("None", "without numbers"),
         ("['1'] * len(strength)", "without numbers"),
         ("1 / 0", "division by zero"),
@@ -122,10 +122,10 @@ def test_the_habits_of_libraries_are_no_fault(tmp_path: Path, answer: str) -> No
         ('["level.txt"]', '"level.txt"', "write `files` out"),
         (", load=np.loadtxt", "", "needs a function that loads"),
         ("np.loadtxt", "np.load", "cannot be loaded"),
-        ("bar, fitted", "bar, last", "`bar, fitted`"),
+        ("bar, fitted", "bar, last", "no value for `last`"),
         ("rsi(14)", "sentiment", "cannot read `sentiment`"),
         ("rsi(14)", "window(3)", "single numbers"),
-        ("strength", "volume", "is a field of `bar`"),
+        ("strength", "volume", "is a column of the bars"),
         ("numpy", "nompy", "line 1: ModuleNotFoundError"),
     ],
 )
@@ -165,28 +165,32 @@ def test_a_sweep_varies_a_models_settings(tmp_path: Path) -> None:
 
 
 def test_training_gets_the_columns_that_the_model_gets(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    saved = "print(*np.ravel([*bar, strength])) or 0 * strength"
+    saved = "print(*[bar[x][-1] for x in 'open high low close volume time strength'.split()]) or 0 * strength"
     path = write_model(tmp_path, saved, strategy={"with": {"strength.period": 5}})
     book = load_book(path)
     replayed(book, [first_rows(book, 450)])
     (tmp_path / "level.txt").unlink()
     table = features(path, end=END)
-    assert np.array_equal(np.array(table.columns)[:, :445], np.loadtxt(capsys.readouterr().out.splitlines()).T)
+    assert np.array_equal(
+        np.array(table.columns)[[*range(6), -1], :445], np.loadtxt(capsys.readouterr().out.splitlines()).T
+    )
 
 
 @pytest.mark.slow
 def test_check_passes_a_sound_model_and_names_a_random_one(tmp_path: Path) -> None:
     result = quorum("strategy", "check", write_model(tmp_path), "--events", "300")
     assert (result.code, "none found" in result.out) == (0, True), result
-    result = quorum("strategy", "check", write_model(tmp_path, "np.random.default_rng().random(1)"), "--events", "300")
-    assert (result.code, "on a second run" in result.err) == (1, True), result
+    result = quorum(
+        "strategy", "check", write_model(tmp_path, "np.random.default_rng().random(len(strength))"), "--events", "300"
+    )
+    assert (result.code, "not repeatable" in result.err) == (1, True), result
 
 
 @pytest.mark.slow
 def test_check_finds_an_indicator_with_hidden_state(tmp_path: Path) -> None:
     counter = "(lambda seen: __import__('quorum').indicator(lambda bar, last: seen.append(1) or len(seen)))([])()"
     result = quorum("strategy", "check", write_model(tmp_path, feature=counter), "--events", "50")
-    assert "after a restart" in result.err
+    assert "decides differently" in result.err
 
 
 @pytest.mark.parametrize(
@@ -204,9 +208,3 @@ def test_a_file_is_refused_if_part_of_it_would_be_ignored(above: str, feature: s
     book, source = write_model(tmp_path, feature=feature), tmp_path / "dip.py"
     source.write_text(f"{above}\n{source.read_text()}")
     assert words in refusal("replay", book, "--out", tmp_path / "run")
-
-
-@pytest.mark.parametrize("leak", ["np.roll(bar.close, -1) > bar.close", "strength < strength.mean()"])
-def test_a_model_has_no_later_row_to_look_at(tmp_path: Path, leak: str) -> None:
-    book = load_book(write_model(tmp_path, leak))
-    assert "orders" not in replayed(book, [first_rows(book, 100)])

@@ -143,7 +143,7 @@ def test_neither_warming_up_nor_a_closed_market_counts_as_silence(tmp_path: Path
 
 
 def test_an_overtaken_answer_is_ignored(tmp_path: Path) -> None:
-    live = Live(tmp_path, "bar.hour == 0")
+    live = Live(tmp_path, "bar.time % 86_400 == 0")
     live.bars()
     old = live.answered()
     assert "PositionWanted" in live.bars() + live.answer()
@@ -163,7 +163,7 @@ def test_only_a_change_of_the_model_drops_its_answers(tmp_path: Path, is_retrain
 
 
 def test_a_failure_halts_the_book_until_it_is_resumed(tmp_path: Path) -> None:
-    live = Live(tmp_path, "np.where(bar.hour == 0, np.nan, 1)")
+    live = Live(tmp_path, "np.where(bar.time % 86_400 == 0, np.inf, 1)")
     assert {"BreakerTripped", ALERT} <= {*live.bars(), *live.answer()}
     assert live.bars(3) + live.answer() == []
     assert ORDER in live.command(BookResumed) + live.bars() + live.answer()

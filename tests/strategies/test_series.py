@@ -178,8 +178,8 @@ def test_a_series_without_data_is_refused(tmp_path: Path, parameters: str, refus
 
 def test_a_model_gets_the_same_values_in_training_and_live(tmp_path: Path) -> None:
     path = prepared(tmp_path, "date,x\n2024-03-10,1\n2024-03-11,0\n", "")
-    model = '@model\ndef wanted(bar, fitted, x=series("x")):\n    return x\n'
-    (tmp_path / "rule.py").write_text(HEAD.replace("rule", "model") + model)
+    model = '@columns(frame="numpy")\ndef wanted(bar, fitted, x=series("x")):\n    return x\n'
+    (tmp_path / "rule.py").write_text(HEAD.replace("rule", "columns") + model)
     assert api.features(path).column("x").to_pylist() == shown(path) == [1, 0]
     book = build_book(read_settings(path), path)
     source = open_archive(tmp_path / "archive", book)

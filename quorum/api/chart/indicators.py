@@ -16,7 +16,7 @@ from quorum.agents import indicators as ta
 from quorum.agents.common.actions import without_splits
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.series.define import Definition, Series
-from quorum.agents.series.graph import Graph, with_settings
+from quorum.agents.series.graph import Graph
 from quorum.display.formats import span
 from quorum.reports.candles import Shares
 from quorum.reports.pages.chart import Box, Chart, Line, extremes
@@ -199,10 +199,10 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
         periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()
         return {f"ema({each})": Drawn({"": ta.ema(each)}) for each in periods}, 0
     if code.files is not None:
-        raise BookError("the file of a @model loads its libraries, so the server does not run it")
+        raise BookError("the file of a model loads its libraries, so the server does not run it")
     require_trusted(code)
     rule = rule_in(code, load_file(code))
-    given = dict(zip(rule.parameters, with_settings(rule(), book.strategy.settings).arguments, strict=True))
+    given = Parameters.of(rule, book).values
     drawn: dict[str, Drawn] = {}
     for name, value in given.items():
         for n, (label, each) in enumerate(_parts(value, name)):

@@ -25,7 +25,7 @@ def may_read_series(book: Book) -> bool:
     """Return whether a book may need any, without running its code. A model can import its features from elsewhere."""
     if book.has_tools or any(slot.is_expression and "series" in slot.name for slot in book.slots):
         return True
-    return not isinstance(rule := book.strategy.rule, str) and (rule.files is not None or "series" in rule.source)
+    return not isinstance(rule := book.strategy.rule, str) and ("columns" in rule.source or "series" in rule.source)
 
 
 def read_series(files: Iterable[SourceFile], instruments: tuple[str, ...], end_ns: int) -> dict[str, Published]:

@@ -56,7 +56,7 @@ class Host:
             each for each in self._desk.listed if each.instrument.is_member(self._desk.now) and not is_delisted(each)
         ]
         inputs = self.strategy.inputs if self.strategy else None
-        if inputs is None or all(inputs.indicators.are_ready(inputs.read, each.index) for each in members):
+        if inputs is None or all(inputs.is_warm(each.index) for each in members):
             return {each.name: 0 for each in members}
         needed = inputs.bars_needed()
         return {each.name: needed[each.index] for each in members}

@@ -22,6 +22,7 @@ from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.text_window import tone
 from quorum.agents.series.dates import BarMaker
 from quorum.agents.series.define import Bar, Definition, Position, Series, across
+from quorum.agents.series.define import series as published_series
 from quorum.agents.series.dividends import Reinvested
 from quorum.agents.series.graph import ALL, OWN, Graph, Input, with_settings
 from quorum.agents.series.streaming import Bars, Indicators
@@ -29,6 +30,8 @@ from quorum.agents.series.warmup import bars_until_warm
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.strategies.columns.definition import ColumnsDefinition
+from quorum.strategies.columns.rows import Rows
 from quorum.strategies.host.history import Histories, history
 from quorum.strategies.host.moments import Closed, Moments, Waiting
 from quorum.strategies.host.published import Published
@@ -40,10 +43,14 @@ class Parameters(NamedTuple):
     values: Mapping[str, object]
     every_s: int = 0
     role: str = "rule"
+    columns: ColumnsDefinition | None = None
 
     @classmethod
     def of(cls, strategy: Definition, book: Book) -> Parameters:
         """Return a strategy's parameters with the book's settings. Raises TypeError or ValueError."""
+        if isinstance(strategy, ColumnsDefinition):
+            role = "portfolio" if strategy.weights else strategy.role
+            return cls(strategy.values(book.strategy.settings), role=role, columns=strategy)
         if strategy.role == "rule" and strategy.defaults.get("last", 0) != 0:
             raise TypeError("`last` is the last wanted position; keep state in a parameter of its own: `state=State()`")
         values = with_settings(strategy(), book.strategy.settings).arguments
@@ -61,6 +68,8 @@ class Learned(Struct, array_like=True):
     forming: dict[int, Candle | None] = {}
     """The longer bars, by their length in s. So is `history`."""
     history: dict[int, bytes] = {}
+    rows: dict[str, bytes] = {}
+    """Those of a strategy over columns, by column."""
 
 
 class SavedInputs(Struct):
@@ -89,6 +98,7 @@ class Inputs:
         if parameters.role != "rule" and graph.reads("position"):
             raise TypeError("only a @rule can read `position`")
 
+        columns = self._columns(parameters.columns) if parameters.columns else {}
         is_portfolio = parameters.role == "portfolio"
         compared = [each for each in self.read if not is_portfolio or graph.nodes[each.node].kind == "window"]
         compared += [each for node in graph.nodes for each in node.inputs]
@@ -100,6 +110,7 @@ class Inputs:
         self._follows_members = desk.book.has_members or any(map(is_delisted, desk.listed))
 
         self.indicators, self.published = Indicators(graph), Published(desk, graph.series)
+        self.rows = Rows(desk, parameters.columns, self.indicators, columns) if parameters.columns else None
         self.moments = Moments(
             desk, (x for x in desk.listed if self.is_aligned or (is_portfolio and x.instrument.traded))
         )
@@ -117,6 +128,8 @@ class Inputs:
             return Histories(value.bars)
         if not isinstance(value, Series | Definition):
             return value
+        if self.parameters.columns:
+            return self.graph.number(name, value, self.timeframe)
         if self.parameters.role != "portfolio":
             return self.graph.argument(name, value, self.timeframe)
         inner = value.arguments[0] if isinstance(value, Series) and value.definition is across else value
@@ -124,6 +137,18 @@ class Inputs:
         if not isinstance(found, Input) or (found.instrument == OWN) == (inner is value):
             raise TypeError(f'`{name}` must choose its instruments once: `across(roc(20))` or `roc(20).of("SPY")`')
         return found if inner is value else found._replace(instrument=ALL)
+
+    def _columns(self, definition: ColumnsDefinition) -> dict[str, Input]:
+        """Return the series that a strategy over columns reads besides the prices."""
+        if self.graph.reads("tone") or self.histories:
+            raise TypeError("a strategy over columns cannot read `sentiment`, `texts` or `history`; write a @rule")
+        graph, named = self.graph, definition.series.items()
+        found = {label: graph.number(label, published_series(x, graph.series.get(x)), 0) for label, x in named}
+        return found | {name: each for name, each in self.arguments.items() if type(each) is Input}
+
+    def is_warm(self, k: int) -> bool:
+        """Return whether the strategy has all that it needs to answer for an instrument."""
+        return self.indicators.are_ready(self.read, k) and not (self.rows and self.rows.missing(k))
 
     def bars_needed(self) -> list[int]:
         """Return about how many of the book's bars must close until all series have values, by instrument."""
@@ -133,12 +158,12 @@ class Inputs:
         if self._estimate is None or self._estimate[0] != basis:
             closes = [bar.close if bar else 0.0 for bar in self._last]
             self._estimate = basis, bars_until_warm(indicators, self.read, closes, now_s)
-        return self._estimate[1]
+        return [max(n, self.rows.missing(k)) if self.rows else n for k, n in enumerate(self._estimate[1])]
 
     @property
     def bars_of_history(self) -> int:
-        """How many of the book's bars fill the longest `history` that has a length."""
-        bars = max([each.most or 0 for each in self.histories], default=0)
+        """How many of the book's bars fill the longest `history` that has a length, or a live book's columns."""
+        bars = max([each.most or 0 for each in self.histories], default=self.rows.wanted if self.rows else 0)
         return bars * self.graph.timeframes[self.timeframe] // self.desk.bar_s
 
     def priced_at(self, holding: Holding) -> int:
@@ -224,6 +249,8 @@ class Inputs:
             for timeframe, k, bar in bars:
                 self._give(timeframe, self.desk.listed[k], bar)
         self.indicators.update(bars)
+        if self.rows:
+            self.rows.append(bars)
 
     def _give(self, timeframe: int, holding: Holding, bar: Bar) -> None:
         """Write what does not follow from the bars alone."""
@@ -309,6 +336,7 @@ class Inputs:
             last=self._last[k],
             forming=self._forming[k],
             history={self.graph.timeframes[self.timeframe]: longest.saved()} if longest else {},
+            rows=self.rows.saved(k) if self.rows else {},
         )
 
     def restore(self, saved: SavedInputs) -> None:
@@ -331,6 +359,8 @@ class Inputs:
         self._forming[k] = {
             length_s: bar for length_s, bar in learned.forming.items() if length_s in self.graph.timeframes
         }
+        if self.rows:
+            self.rows.restore(k, learned.rows)
         if bars := learned.history.get(self.graph.timeframes[self.timeframe]):
             for each in self.histories:
                 each.of(self.symbols[k]).restore(bars)

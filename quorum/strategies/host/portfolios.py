@@ -68,8 +68,7 @@ class Portfolio:
         self.schedule.periods_left -= self._ends_period(closed)
         if self.schedule.periods_left > 0 or not (members := self._members()):
             return None
-        arguments = [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
-        answer = self.definition.function(self._day(closed, members), *arguments)
+        answer = self.definition.function(self._day(closed, members), *self._arguments(members))
         for name, each in self.state.items():
             if type(answer) is tuple and is_record(each) and has_state(answer, each):
                 answer, self.state[name] = answer
@@ -101,6 +100,9 @@ class Portfolio:
             if inputs.priced_at(each) >= oldest and each.instrument.is_member(desk.now)
             if not (each.instrument.kept_flat or is_delisted(each) or 0 < each.instrument.closes_at <= desk.now)
         ]
+
+    def _arguments(self, members: list[Holding]) -> list[object]:
+        return [self._argument(each, members) for each in (self._inputs.arguments | self.state).values()]
 
     def _argument(self, argument: object, members: list[Holding]) -> object:
         values, slot = self._inputs.indicators.values, self._inputs.indicators.slot

@@ -33,7 +33,7 @@ SAME_TRADE_BARS = 3
 """Number of bars by which a signal may come earlier in the next future, and still begin the same trade."""
 _SIDES = {1: "long", -1: "short", 0: "flat"}
 _NUMBERS = float, int, np.number, np.bool_
-_ENDS_OF_A_TRADE = "stop", "take-profit", "time limit", "exit", "passed"
+ENDS_OF_A_TRADE = "stop", "take-profit", "time limit", "exit", "passed"
 _ORDER = attrgetter("position", "limit", "trigger")
 
 
@@ -144,7 +144,7 @@ class Rule:
             memory.standing = [
                 each for each in memory.standing if each.want.position and sign(each.want.position) in sides
             ]
-            is_final = not self._definition.reenters and ending.why in _ENDS_OF_A_TRADE
+            is_final = not self._definition.reenters and ending.why in ENDS_OF_A_TRADE
             is_final |= ending.why in ("refused", "manual") and self._desk.book.strategy.mode == "advisory"
             if not memory.standing:
                 memory.locked = ended if is_final else 0

@@ -25,6 +25,8 @@ from quorum.strategies.host.playback import Playback
 def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTaken], now: int) -> SavedInputs:
     """Return the state of such inputs after data in the latest shares. Raises ValueError if an indicator fails."""
     past = Playback(inputs.desk.book, inputs.parameters)
+    if inputs.rows and past.inputs.rows:
+        past.inputs.rows.most = inputs.rows.most
     try:
         deque(past.play(frames, [*_in_latest_shares(actions)][::-1]), 0)
         deque(past.wait_until(now), 0)
@@ -76,7 +78,7 @@ def adopt(inputs: Inputs, series: bytes) -> str:
 
 
 def _length(learned: Learned) -> int:
-    return sum(map(len, learned.history.values()))
+    return sum(map(len, (*learned.history.values(), *learned.rows.values())))
 
 
 def _joined(inputs: Inputs, past: Learned, own: Learned) -> Learned:
@@ -90,4 +92,5 @@ def _joined(inputs: Inputs, past: Learned, own: Learned) -> Learned:
         last=max(bars, key=lambda bar: bar.start, default=None),
         forming=own.forming | {length_s: bar for length_s, bar in past.forming.items() if bar and bar.end > now_s},
         history=past.history,
+        rows=past.rows,
     )

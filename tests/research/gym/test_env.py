@@ -49,11 +49,11 @@ def wanted(bar, last, mean=sma(100), small=1.0):
 """
 MODEL = """
 import numpy as np
-from quorum import model
+from quorum import columns
 from quorum.indicators import sma
 
-@model
-def wanted(bar, fitted, mean=sma(100), small=1.0):
+@columns(frame="numpy")
+def wanted(bar, mean=sma(100), small=1.0):
     return np.where(bar.close > mean, 1.0, -1.0) * np.where(bar.close > bar.open, 1.0, small)
 """
 

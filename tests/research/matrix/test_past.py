@@ -24,7 +24,7 @@ def wanted(bar, last, width=atr(3).every("1h")):
     print(width)
     return 1.0 + 0 * width
 """
-MODEL = RULE.replace("@rule", "@model(files=[], load=dict)").replace("rule", "model").replace("last", "fitted")
+MODEL = RULE.replace("@rule", "@columns(frame='numpy', history=1)").replace("rule", "columns").replace("last, ", "")
 START = DAY + 300 * NS_PER_MIN
 
 

@@ -27,7 +27,7 @@ def untrained_rule(out: Path) -> Code:
     """Return the rule in a folder, or else the template, without models. Raises BookError if it loads none."""
     code = read_source(out / RULE if (out / RULE).exists() else Path(__file__).with_name("rule.py"))
     if MODELS not in code.source:
-        raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @model line, or choose another --out")
+        raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @columns line, or choose another --out")
     untrained = msgspec.structs.replace(code, files=())
     if not (out / RULE).exists():
         return vouch_for(untrained)

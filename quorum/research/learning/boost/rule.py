@@ -9,7 +9,7 @@ import lightgbm
 import numpy as np
 import orjson
 
-from quorum import FLAT, LONG, SHORT, model
+from quorum import FLAT, LONG, SHORT, columns
 from quorum.indicators import atr, close, ema, rsi
 
 
@@ -19,9 +19,9 @@ def load(path):
     return saved["cost_bps"], [(each["since"], lightgbm.Booster(model_str=each["trees"])) for each in saved["models"]]
 
 
-@model(files=["boost.json"], load=load)
+@columns(files=["boost.json"], load=load, frame="numpy", history=1)
 def wanted(
-    bar,
+    bars,
     fitted,
     stretch_short=(close - ema(5)) / close,
     stretch_long=(close - ema(100)) / close,
@@ -33,12 +33,12 @@ def wanted(
     edge=1.0,
 ):
     """Return a position for each row. `edge` is the expected move that a position needs, in round trips of costs."""
-    columns = locals()
+    given = locals()
     cost_bps, models = fitted
-    expected_bps = np.zeros(len(bar.time))
+    expected_bps = np.zeros(len(bars.time))
     for since, trees in models:  # a row gets the newest model that was trained before it, and none gets a later one
-        rows = bar.time >= since
+        rows = bars.time >= since
         if rows.any():
-            features = np.column_stack([columns[name][rows] for name in trees.feature_name()])
+            features = np.column_stack([given[name][rows] for name in trees.feature_name()])
             expected_bps[rows] = trees.predict(features, num_threads=1)
     return np.select([expected_bps > edge * cost_bps, expected_bps < -edge * cost_bps], [LONG, SHORT], FLAT)

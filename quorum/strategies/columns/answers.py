@@ -1,0 +1,166 @@
+"""Reads whatever a function over columns has returned as arrays with one row per bar."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.display.formats import day, moment
+from quorum.schemas.base import NS_PER_S
+from quorum.strategies.columns.rows import Table
+
+Answer = dict[str, Floats]
+"""Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS`. NaN stands for no statement."""
+FLAGS = "enter_long", "exit_long", "enter_short", "exit_short"
+LEVELS = "stop", "take_profit", "stop_pct", "take_profit_pct", "trail_pct"
+_VECTORBT = "entries", "exits", "short_entries", "short_exits"
+_FRACTIONS = {"sl_stop": "stop_pct", "tp_stop": "take_profit_pct"}
+MAX_LATER_LABELS = 31
+"""Resampling labels the last period by its end, and may fill in the days until then. No frame yields more."""
+
+
+class ColumnsError(Exception):
+    """An answer cannot be used. The text continues a sentence that names the strategy."""
+
+
+def label(table: Table, time: int) -> str:
+    """Format the time of a row."""
+    return day(int(time) * NS_PER_S) if table.has_dates else f"{moment(int(time) * NS_PER_S)} UTC"
+
+
+def signal_of(returned: Any, table: Table) -> Answer:
+    """Return the positions or the flags of one instrument. Raises ColumnsError."""
+    named, times = _named(returned), _times_of(returned, table)
+
+    def column(name: str, *, is_flag: bool = False) -> Floats:
+        values = _numbers(given := named.get(name, np.nan), name)
+        if not values.ndim:
+            if (
+                name in named
+                and name not in (*LEVELS, *_FRACTIONS)
+                and (values or not is_flag)
+                and table.times[1:].size
+            ):
+                raise ColumnsError(f"it returned one value as its {name}; return a column, with a row for each bar")
+            return np.full(len(table.times), values)
+        values = np.where(values == 0, np.nan, values) if is_flag else values
+        return _aligned(values, _times_of(given, table) if times is None else times, table)
+
+    answer = {name: column(name) for name in LEVELS if name in named}
+    answer |= {level: 100 * column(name) for name, level in _FRACTIONS.items() if name in named}
+    for names in FLAGS, _VECTORBT:
+        if names[0] in named or names[2] in named:
+            enters, exits, shorts, covers = (np.abs(column(name, is_flag=True)) > 0 for name in names)
+            if names is _VECTORBT:  # there an entry also ends the other side
+                exits, covers = exits | shorts, covers | enters
+            return answer | dict(zip(FLAGS, np.array([enters, exits, shorts, covers], float), strict=True))
+    found = [name for name in ("position", "signal") if name in named]
+    if len(found) != 1:
+        raise ColumnsError(
+            f"it returned the columns {', '.join(named)}; return one called position, signal, enter_long or entries,"
+            " or mark the function with @columns(weights=True)"
+        )
+    return answer | {"position": column(found[0])}
+
+
+def _named(returned: Any) -> dict[str, Any]:
+    if type(returned) is tuple and len(returned) in (2, 4):
+        return dict(zip(_VECTORBT, returned, strict=False))
+    if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):
+        return {"position": returned}
+    named = {str(name).lower(): returned[name] for name in getattr(returned, "columns", returned)}
+    is_single = len(named) == 1 and not named.keys() & {*FLAGS, *_VECTORBT, *LEVELS}
+    return {"position": named.popitem()[1]} if is_single else named
+
+
+def weights_of(returned: Any, table: Table, shown: Sequence[str]) -> Answer:
+    """Return all instruments' weights. In a row that has any, the missing ones are 0. Raises ColumnsError."""
+    if isinstance(returned, np.ndarray) and returned.shape[1:] == (len(shown),):
+        returned = dict(zip(shown, returned.T, strict=True))
+    if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):
+        raise ColumnsError(f"it returned a {type(returned).__name__}; return a frame of weights, a column per symbol")
+    times, given, flags = _times_of(returned, table), {}, []
+    for name in [x for x in getattr(returned, "columns", returned) if x not in _time_columns(returned)]:
+        if name not in table.symbols:
+            raise ColumnsError(f"its column {name!r} names no instrument; use names like {', '.join(shown[:5])}")
+        given[name] = np.atleast_1d(_numbers(column := returned[name], f"weight of {name}"))
+        flags.append(np.asarray(column).dtype.kind == "b")
+        if times is None:
+            given[name] = _aligned(given[name], _times_of(column, table), table)
+    if not given:
+        return {name: np.full(len(table.times), np.nan) for name in table.symbols}
+    if all(flags) and (sum(given.values()) > np.int64(1)).any():
+        raise ColumnsError("it returned True for several instruments at once; divide by their number to get weights")
+    default = np.where(np.isnan([*given.values()]).all(axis=0), np.nan, 0.0)
+    filled = {name: np.where(np.isnan(values), default, values) for name, values in given.items()}
+    return {name: _aligned(filled.get(name, default), times, table) for name in table.symbols}
+
+
+def _numbers(column: Any, name: str) -> Floats:
+    try:
+        values = np.ma.filled(column.astype(float), np.nan) if np.ma.isMaskedArray(column) else np.asarray(column)
+        if values.dtype.kind == "O" and hasattr(column, "isna"):
+            values = np.where(column.isna(), np.nan, values)
+        if column is not None and values.dtype.kind in "biufO":
+            return values.astype(np.float64)
+    except (TypeError, ValueError):
+        pass
+    raise ColumnsError(f"it returned a {type(column).__name__} without numbers as its {name}; return one per row")
+
+
+def _time_columns(returned: Any) -> list[str]:
+    """Return the columns that take the place of an index in Polars, or in a dict of arrays."""
+    if isinstance(returned, Mapping):
+        return ["time"] if "time" in returned else []
+    return [name for name, kind in getattr(returned, "schema", {}).items() if kind.is_temporal()]
+
+
+def _times_of(returned: Any, table: Table) -> Ints | None:
+    """Return the labels of a series or a frame in s, or None if its rows are only numbered."""
+    if hasattr(index := getattr(returned, "index", None), "tz"):
+        times = returned.index.tz_localize(None).values if table.has_dates else returned.index.values
+    elif names := _time_columns(returned):
+        times = returned[names[0]]
+        times = times.dt.date() if table.has_dates and hasattr(times, "dt") else times
+    elif hasattr(index, "dtype") and not (returned.index.dtype.kind in "iu" and returned.index.is_monotonic_increasing):
+        raise ColumnsError(f"its answer has a {type(index).__name__} that holds no times; keep the index of the frame")
+    else:
+        return None
+    return np.asarray(times).astype("datetime64[s]").astype(np.int64)
+
+
+def _aligned(values: Floats, times: Ints | None, table: Table) -> Floats:
+    """Return a value for each row of a table. A label on a closed day belongs to the bar before it."""
+    shape = table.times.shape if times is None else times.shape
+    if values.shape not in (shape, (*shape, 1)):
+        raise ColumnsError(f"it returned shape {values.shape} instead of {shape}; return one value per row")
+    values = values.reshape(shape)
+    if times is None or np.array_equal(times, table.times):
+        return values
+    order = times.argsort()
+    times, values = times[order], values[order]
+    for repeated in times[1:][np.diff(times) == 0]:
+        raise ColumnsError(f"it returned two rows for {label(table, repeated)}; return one")
+    dates = times.astype("datetime64[s]")
+    if table.has_dates and (dates == dates.astype("datetime64[M]")).all():  # months that are labeled by their starts
+        rows = table.times.searchsorted(times)
+    else:
+        rows = table.until.searchsorted(times, "right")
+    aligned, is_due = np.full(len(table.times), np.nan), rows < len(table.times)
+    if (~is_due).sum() > MAX_LATER_LABELS:
+        raise ColumnsError(
+            f"it returned rows until {label(table, times[-1])} for bars until {label(table, table.times[-1])}, so it"
+            " reads data from outside; use only its parameters, or pass a finished column as `signal=` or `weights=`"
+        )
+    stated = is_due & ~np.isnan(values)
+    aligned[rows[stated]] = values[stated]
+    return aligned
+
+
+def carried(values: Floats) -> Floats:
+    """Return a column in which each NaN is the last number before it, if there is one."""
+    filled: Floats = values[np.maximum.accumulate(np.where(np.isnan(values), 0, np.arange(len(values))))]
+    return filled

@@ -1,0 +1,168 @@
+"""The `@columns` decorator, and what the parameters of such a function ask for."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from inspect import Parameter, signature
+from typing import Any, Literal
+
+from quorum.agents.series.define import Bar, Definition, Function, Series
+from quorum.agents.series.graph import with_settings
+
+PRICES = "open", "high", "low", "close", "volume"
+DATES = Bar._fields[Bar._fields.index("month") :]
+MISSING = ".missing"
+"""Ends the name of a series that is 1 where another column is NaN. A published series has no gaps of its own."""
+FEWEST_CUTS = 8
+Library = Literal["pandas", "polars", "numpy"]
+
+
+@dataclass(frozen=True)
+class ColumnsDefinition(Definition):
+    """A function marked with `@columns`, which describes most of these fields."""
+
+    weights: bool = False
+    frame: Library = "pandas"
+    tz: str | None = None
+    warm_up: int = 1
+    history: int | None = None
+    cuts: int = 32
+    files: Sequence[str] = ()
+    load: Function | None = None
+    series: Mapping[str, str] = field(default_factory=dict)
+    """The published series, by the names of their columns."""
+    flags: Collection[str] = ()
+    """Those columns that hold True or False."""
+    spelling: Mapping[str, str] = field(default_factory=dict)
+    """What the frame calls the prices and the time, such as `Close` for `close`."""
+
+    def __post_init__(self) -> None:
+        if not self._signature:
+            raise TypeError(f"{self.name} must take a frame of bars as its first parameter")
+        if self.files and not callable(self.load):
+            raise TypeError("@columns needs a function that loads its files, such as `load=joblib.load`")
+        if self.frame not in ("pandas", "polars", "numpy"):
+            raise ValueError(f'frame cannot be {self.frame!r}; write "pandas", "polars" or "numpy"')
+        for name, least in {"warm_up": 1, "history": self.warm_up, "cuts": FEWEST_CUTS}.items():
+            if (number := getattr(self, name)) is not None and (type(number) is not int or number < least):
+                raise ValueError(f"{name} must be a whole number from {least} on, not {number!r}")
+        for name in (*self.series, *(name for name, each in self.defaults.items() if isinstance(each, Series))):
+            if name in Bar._fields and (name in (*PRICES, "time") or name not in self.series):
+                raise TypeError(f"`{name}` is a column of the bars; give the series another name")
+
+    @cached_property
+    def _signature(self) -> list[Parameter]:
+        found = signature(self.function).parameters.values()
+        return [each for each in found if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
+
+    @property
+    def name(self) -> str:
+        """The function's name. A `partial` has none."""
+        return getattr(self.function, "__name__", "strategy")
+
+    @property
+    def first(self) -> str:
+        """Name of the parameter that receives the frame."""
+        return self._signature[0].name
+
+    @property
+    def parameters(self) -> tuple[str, ...]:
+        """Names of the parameters that have defaults."""
+        return tuple(self.defaults)
+
+    @property
+    def defaults(self) -> dict[str, Any]:
+        """Default values by parameter."""
+        return {each.name: each.default for each in self._signature[1:] if each.default is not each.empty}
+
+    @property
+    def required(self) -> list[str]:
+        """Names of the other parameters after the first. Each asks for a column, or must be set by the book."""
+        return [each.name for each in self._signature[1:] if each.default is each.empty]
+
+    def values(self, settings: Mapping[str, float]) -> dict[str, object]:
+        """Return the numbers and indicators among the arguments. Raises TypeError or ValueError if they do not fit."""
+        offered = (*PRICES, *DATES, *self.series, "fitted", *(() if self.weights else ("symbol",)))
+        for name in self.required:
+            if name not in offered and name not in settings:
+                raise TypeError(f"{self.name} has no value for `{name}`; give it a default, or pass one")
+        unset = [*self.required, *(name for name, each in self.defaults.items() if each is None)]
+        given = {name: int(x) if float(x).is_integer() else x for name, x in settings.items() if name in unset}
+        changed = with_settings(self(), {name: x for name, x in settings.items() if name not in given})
+        return dict(zip(self.parameters, changed.arguments, strict=True)) | given
+
+
+def columns(
+    function: Function | None = None,
+    /,
+    *,
+    weights: bool = False,
+    series: Sequence[str] = (),
+    frame: Library = "pandas",
+    tz: str | None = None,
+    warm_up: int = 1,
+    history: int | None = None,
+    cuts: int = 32,
+    files: Sequence[str] = (),
+    load: Function | None = None,
+) -> Any:
+    """Mark a function from one instrument's frame of bars to its signal, which has a row per bar.
+
+    Args:
+        function: It returns positions from -1 to 1, `(entries, exits)`, or a frame with such columns.
+        weights: It instead takes the closes of all instruments, and returns shares of equity in the same shape.
+        series: Published series to add as columns, each as it was known at the bar's close.
+        frame: The library of the frame. "numpy" is a dict of arrays.
+        tz: Time zone of the frame's times. Without it they are in UTC, and have no zone.
+        warm_up: Number of bars that it needs. It is not called with fewer, and earlier rows do not count.
+        history: Number of bars that a live book keeps for it. Default: all.
+        cuts: About how many truncations a replay tries, to find look-ahead.
+        files: A model's files, relative to the Python file.
+        load: Called once with their paths. The parameter `fitted` receives what it returns.
+    """
+
+    def mark(marked: Function) -> Definition:
+        return ColumnsDefinition(
+            "columns",
+            marked,
+            reenters=False,
+            weights=weights,
+            series={name: name for name in ([series] if isinstance(series, str) else series)},
+            frame=frame,
+            tz=tz,
+            warm_up=warm_up,
+            history=history,
+            cuts=cuts,
+            files=files,
+            load=load,
+        )
+
+    return mark if function is None else mark(function)
+
+
+def is_over_columns(rule: object) -> bool:
+    """Return whether a rule is a function that is marked with `@columns`, or with nothing."""
+    return isinstance(rule, ColumnsDefinition) or (callable(rule) and not isinstance(rule, Definition))
+
+
+def for_frames(
+    rule: Callable[..., Any],
+    *,
+    names: Mapping[str, str],
+    flags: Collection[str] = (),
+    tz: str | None = None,
+    is_table: bool = False,
+    is_polars: bool = False,
+) -> ColumnsDefinition:
+    """Return a strategy that sees its frame as the caller of `quorum.replay` has passed it.
+
+    `names` has the price or the series behind each of the caller's columns. `is_table` is whether those were symbols.
+    """
+    if not isinstance(rule, ColumnsDefinition):
+        plain: ColumnsDefinition = columns(rule, frame="polars" if is_polars else "pandas")
+        rule = replace(plain, weights=is_table or plain.first == "closes")
+    spelling = {source: label for label, source in names.items() if source in (*PRICES, "time")}
+    series = {label: source for label, source in names.items() if source not in spelling}
+    return replace(rule, spelling=spelling, series={**rule.series, **series}, flags=flags, tz=rule.tz or tz)

@@ -1,0 +1,143 @@
+"""Keeps a row of numbers for each closed bar, and arranges the rows as tables."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.frame import Floats, Ints
+from quorum.agents.common.periods import MONTH_S, WEEK_S, first_dates, period_of_bars
+from quorum.agents.desk import Desk
+from quorum.agents.series.bars import TIME
+from quorum.agents.series.dates import date_fields, trading_days
+from quorum.agents.series.graph import Input
+from quorum.agents.series.streaming import Bars, Indicators
+from quorum.schemas.fields import MAX_BLOB_BYTES
+from quorum.schemas.zones import DAY_S
+from quorum.strategies.columns.definition import DATES, PRICES, ColumnsDefinition
+
+MAX_WARM_UP_BARS = 5_000
+
+
+class Table(NamedTuple):
+    """The bars of one instrument or of all, in order of time."""
+
+    times: Ints
+    """When each bar opened, in s."""
+    until: Ints
+    """A row stands for the labels before this time: a Friday also for its weekend. That follows from the calendar."""
+    columns: dict[str, Floats]
+    """Each is float64[rows], or float64[rows, instruments]."""
+    dates: dict[str, Floats]
+    symbols: dict[str, float]
+    """With the time from which each may be shown. An earlier column would reveal that it is going to join."""
+    has_dates: bool
+    """Whether the times stand for dates, which are the same in every time zone."""
+
+    def cut(self, lo: int, hi: int) -> Table:
+        """Return the rows [lo, hi)."""
+        columns, dates = ({name: x[lo:hi] for name, x in each.items()} for each in (self.columns, self.dates))
+        return self._replace(times=self.times[lo:hi], until=self.until[lo:hi], columns=columns, dates=dates)
+
+
+class Rows:
+    """Each instrument's prices and times, with the values that some series had at each bar."""
+
+    def __init__(
+        self, desk: Desk, definition: ColumnsDefinition, indicators: Indicators, series: Mapping[str, Input]
+    ) -> None:
+        self._desk, self.definition, self._indicators, self._series = desk, definition, indicators, series
+        self.most = definition.history
+        """Number of rows to keep."""
+        self._keys = [*PRICES, "time", *(f"{name} {indicators.graph.keys[x.node]}" for name, x in series.items())]
+        self._slots = [[indicators.slot(each, x.index) for each in series.values()] for x in desk.listed]
+        self._numbers = [array("d") for _ in desk.listed]
+        self.bytes_per_bar = sum(each.itemsize * len(self._keys) for each in self._numbers)
+
+    @property
+    def wanted(self) -> int:
+        """Number of bars on which a live book warms up. By default, they fill half of the message that brings them."""
+        room = MAX_BLOB_BYTES // 2 // self.bytes_per_bar
+        return self.definition.history or max(min(room, MAX_WARM_UP_BARS), self.definition.warm_up)
+
+    def append(self, bars: Bars) -> None:
+        """Add bars whose indicators are up to date."""
+        values, is_member, kept = (
+            self._indicators.values,
+            self._indicators.is_member,
+            (self.most or 0) * len(self._keys),
+        )
+        for timeframe, k, bar in bars:
+            if not timeframe and ((numbers := self._numbers[k]) or is_member[k]):
+                numbers.extend(bar[: TIME + 1])
+                numbers.extend(map(values.__getitem__, self._slots[k]))
+                if kept:
+                    del numbers[:-kept]
+
+    def missing(self, k: int) -> int:
+        """Return how many rows an instrument lacks for the strategy's warm-up."""
+        return max(self.definition.warm_up - len(self._numbers[k]) // len(self._keys), 0)
+
+    def end_like(self, other: Rows, k: int, count: int) -> bool:
+        """Return whether an instrument's last two rows are, bit for bit, those that end `other`'s first `count`."""
+        own, end = self._numbers[k][-2 * len(self._keys) :], count * len(self._keys)
+        return bool(own) == bool(end) and own.tobytes() == other._numbers[k][end - len(own) : end].tobytes()
+
+    def times(self, k: int) -> Ints:
+        """Return when an instrument's bars opened, in s."""
+        return np.array(self._numbers[k][TIME :: len(self._keys)]).astype(np.int64)
+
+    def table(self, k: int, symbol: str) -> Table:
+        """Return one instrument's rows."""
+        columns, times = dict(zip((*PRICES, "time", *self._series), self._columns(k), strict=True)), self.times(k)
+        del columns["time"]
+        length_s, days = period_of_bars(self._desk.bar_s), trading_days(self._desk.listed[k].calendar)
+        dates = dict(zip(DATES, date_fields(days, times, np.full(len(times), length_s)).T, strict=True))
+        until = times + length_s * (dates["days_to_next_session"].astype(np.int64) if length_s == DAY_S else 1)
+        until = until if length_s % MONTH_S else first_dates(until + WEEK_S, MONTH_S)
+        has_dates = length_s >= DAY_S and not (times % DAY_S).any()
+        return Table(times, _before_next(until, times), columns, dates, {symbol: -np.inf}, has_dates)
+
+    def panel(self, symbols: Sequence[str]) -> Table:
+        """Return the rows of all instruments side by side, in alphabetical order. A missing bar is NaN."""
+        tables = {symbol: self.table(symbols.index(symbol), symbol) for symbol in sorted(symbols)}
+        times = np.unique(np.concatenate([each.times for each in tables.values()]))
+        columns = {name: np.full((len(times), len(tables)), np.nan) for name in (*PRICES, *self._series)}
+        dates, until = (
+            {name: np.full(len(times), np.inf) for name in DATES},
+            np.full(len(times), np.iinfo(np.int64).max),
+        )
+        for n, table in enumerate(tables.values()):
+            rows = times.searchsorted(table.times)
+            until[rows] = np.minimum(until[rows], table.until)
+            for name, column in columns.items():
+                column[rows, n] = table.columns[name]
+            for name, column in dates.items():  # a month ends when it has ended in all these markets
+                column[rows] = np.minimum(column[rows], table.dates[name])
+        columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
+        is_hidden, has_dates = self._desk.book.has_members, all(each.has_dates for each in tables.values())
+        since = {name: min(x.times[:1], default=np.inf) if is_hidden else -np.inf for name, x in tables.items()}
+        whole = Table(times, _before_next(until, times), columns, dates, since, has_dates)
+        return whole.cut(-(self.most or 0), len(times))
+
+    def _columns(self, k: int) -> Floats:
+        return np.array(self._numbers[k]).reshape(-1, len(self._keys)).T
+
+    def saved(self, k: int) -> dict[str, bytes]:
+        """Return an instrument's columns as the bytes of their floats."""
+        return {key: column.tobytes() for key, column in zip(self._keys, self._columns(k), strict=True)}
+
+    def restore(self, k: int, saved: Mapping[str, bytes]) -> None:
+        """Replace an instrument's rows. A column that an edit has added is NaN. Raises ValueError if sizes differ."""
+        unknown = np.full_like(np.frombuffer(saved.get("time", b"")), np.nan)
+        rows = np.column_stack([np.frombuffer(saved[key]) if key in saved else unknown for key in self._keys])
+        self._numbers[k] = array("d", rows[-(self.most or 0) :].tobytes())
+
+
+def _before_next(until: Ints, times: Ints) -> Ints:
+    """Let each bar keep its own label, even on a day that the calendar does not expect."""
+    until[:-1] = np.minimum(until[:-1], times[1:])
+    return until

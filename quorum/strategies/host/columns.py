@@ -1,0 +1,228 @@
+"""Runs a `@columns` function as a rule or as a portfolio. See docs/columns.md.
+
+Its answer to a bar is the last row of a call on the bars so far. A replay works all rows out in one call, tests them,
+and uses each only if the bar that then arrives is the one that it expected.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from copy import copy
+from math import inf, isnan
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple, cast
+from warnings import catch_warnings
+
+import numpy as np
+
+from quorum.agents.common.frame import Frame, Ints
+from quorum.agents.common.snapshot import NEVER, pack, unpack
+from quorum.agents.desk import Holding
+from quorum.agents.series.define import FLAT, LONG, SHORT, Bar, Want
+from quorum.agents.series.graph import Input
+from quorum.agents.series.portfolio import Day, PortfolioDefinition
+from quorum.connectors.files.code import copy_verified
+from quorum.connectors.files.trust import trusted_copy
+from quorum.schemas.book.code import Code
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.targets import Target
+from quorum.strategies.columns.answers import FLAGS, Answer, ColumnsError, carried, signal_of, weights_of
+from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
+from quorum.strategies.columns.frames import Frames, library_of
+from quorum.strategies.columns.look_ahead import Truncations
+from quorum.strategies.columns.rows import Rows, Table
+from quorum.strategies.host.errors import AnswerError, as_book_error, locate
+from quorum.strategies.host.inputs import Inputs, SavedInputs
+from quorum.strategies.host.moments import Closed
+from quorum.strategies.host.playback import Playback
+from quorum.strategies.host.portfolios import Portfolio
+from quorum.strategies.host.rules import ENDS_OF_A_TRADE, Rule
+
+ALL = -1
+"""Stands for an instrument's index where a function returns weights."""
+
+
+class Foreseen(NamedTuple):
+    """The tested answer for all bars of a replay."""
+
+    table: Table
+    answer: Answer
+    rows: Rows
+    row_at: dict[int, int]
+    """By the time at which a bar opened."""
+    counts: list[tuple[int, np.ndarray]]
+    """Each instrument in the table, and how many bars it has had by each row."""
+
+
+class Columns:
+    """A function over columns, bound to a book."""
+
+    def __init__(self, rows: Rows, inputs: Inputs, file: str) -> None:
+        """Load its library and its files. Raises BookError or TypeError."""
+        self.definition, self.rows, self.inputs, self.file = rows.definition, rows, inputs, file
+        library_of(self.definition)
+        self._features = [name for name, each in inputs.arguments.items() if type(each) is Input]
+        self._given = {name: each for name, each in inputs.arguments.items() if name not in self._features}
+        fitted = _loaded(self.definition, inputs.desk.book.strategy.code)
+        self._given |= {"fitted": fitted} if "fitted" in self.definition.required else {}
+        self.foreseen: dict[int, Foreseen] = {}
+        """By instrument, or for `ALL`."""
+
+    def foresee(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> None:
+        """Answer all the data that is to come. Raises AnswerError at look-ahead, or whatever the function raises."""
+        listed, is_wide = self.inputs.desk.listed, self.definition.weights
+        asked = [ALL] if is_wide else [x.index for x in listed if x.instrument.traded and x.lead is x]
+        name = ""
+        try:
+            rows = self._played(frames, actions)
+            for k in asked:
+                name, table = "" if is_wide else f" of {listed[k].name}", self._table(rows, k)
+                if len(table.times):
+                    answer = self._tested(table, max(self.definition.cuts * 4 // max(len(asked), 4), FEWEST_CUTS))
+                    shown = range(len(listed)) if is_wide else [k]
+                    counts = [(n, rows.times(n).searchsorted(table.times, "right")) for n in shown]
+                    row_at = {time: row for row, time in enumerate(table.times.tolist())}
+                    self.foreseen[k] = Foreseen(table, _standing(answer), rows, row_at, counts)
+        except ColumnsError as error:
+            raise AnswerError(f"{self.file}, on the bars{name}: {error}") from error.__cause__
+        except (Exception, SystemExit) as error:
+            locate(error, self.file, f"on the bars{name}")
+            raise
+
+    def _played(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> Rows:
+        """Return the rows so far, and those that this data will add."""
+        desk = self.inputs.desk
+        playback = Playback(desk.book, self.inputs.parameters)
+        playback.inputs.restore(unpack(pack(self.inputs.saved()), SavedInputs))
+        for own, other in zip(desk.listed, playback.desk.listed, strict=True):
+            other.market.forming, other.market.source = copy(own.market.forming), own.market.source
+        rows = cast("Rows", playback.inputs.rows)
+        rows.most = None
+        deque(playback.play(frames, actions), 0)
+        if (due := playback.inputs.moments.due) < NEVER:
+            deque(playback.wait_until(due + 1), 0)
+        return rows
+
+    def _tested(self, table: Table, cuts: int) -> Answer:
+        truncations = Truncations(self._compute, table, cuts)
+        with catch_warnings(action="ignore"):  # libraries warn of short frames, which the user has not passed
+            truncations.check()
+            if self.definition.history:
+                truncations.check_window(self.definition.history)
+        return truncations.whole
+
+    def answer(self, k: int, time: int) -> tuple[Answer, Ints, int]:
+        """Return an answer, its times, and the newest bar's row. Raises AnswerError, or what the function raises."""
+        if (known := self.foreseen.get(k)) and (row := known.row_at.get(time)) is not None:
+            if all(self.rows.end_like(known.rows, n, counts.item(row)) for n, counts in known.counts):
+                return known.answer, known.table.times, row
+            del self.foreseen[k]
+        table = self._table(self.rows, k)
+        try:
+            return _standing(self._compute(table)), table.times, len(table.times) - 1
+        except ColumnsError as error:
+            raise AnswerError(str(error)) from None
+
+    def _table(self, rows: Rows, k: int) -> Table:
+        """Return the function's bars. Those of one instrument begin when its features have values, as in training."""
+        if k == ALL:
+            return rows.panel(self.inputs.symbols)
+        table = rows.table(k, self.inputs.symbols[k])
+        firsts = (np.append(np.isnan(table.columns[name]), False).argmin() for name in self._features)
+        return table.cut(int(max(firsts, default=0)), len(table.times))
+
+    def _compute(self, table: Table) -> Answer:
+        definition = self.definition
+        if len(table.times) < definition.warm_up:
+            names = table.symbols if definition.weights else ["position"]
+            return {name: np.full(len(table.times), np.nan) for name in names}
+        frames, arguments = Frames(definition, table), dict(self._given)
+        for name in (*self._features, *definition.required):
+            if name not in arguments:
+                arguments[name] = frames.symbols[0] if name == "symbol" else frames.column(name)
+        try:
+            returned = definition.function(frame := frames.first(), **arguments)
+        except (KeyError, AttributeError) as error:
+            error.add_note(
+                f"Its frame has the columns {', '.join(frames.symbols if definition.weights else frames.names)}."
+            )
+            raise
+        if definition.frame == "polars" and isinstance(returned, library_of(definition).Expr):
+            returned = frame.select(returned)
+        answer = weights_of(returned, table, frames.symbols) if definition.weights else signal_of(returned, table)
+        for column in answer.values():
+            column[: definition.warm_up - 1] = np.nan
+        return answer
+
+
+def _standing(answer: Answer) -> Answer:
+    """Let each position stand until the next. A book that starts later then takes it too."""
+    return answer | {"position": carried(answer["position"])} if "position" in answer else answer
+
+
+class SignalRule(Rule):
+    """Follows one instrument's signal."""
+
+    def __init__(self, holding: Holding, columns: Columns) -> None:
+        super().__init__(holding, columns.definition, self._wanted, columns.inputs, columns.file)
+        self._columns = columns
+
+    def _wanted(self, bar: Bar, last: float, *_: object) -> Want | float | None:
+        answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
+        values = {name: x for name, column in answer.items() if not isnan(x := column.item(row))}
+        if "position" in answer:
+            position = values.pop("position", None)
+        else:
+            position = _after_flags(last, *(bool(values.pop(name, 0)) for name in FLAGS))
+            if self.memory.ending.why in ENDS_OF_A_TRADE:
+                self.memory.locked = 0  # unlike a position that stands, each flag is a new signal
+        return Want(position, **values) if position and values else position
+
+
+def _after_flags(last: float, *flags: bool) -> float | None:
+    """Return the new position, or None. Flags that contradict each other do nothing, as in freqtrade and vectorbt."""
+    enters, exits, shorts, covers = flags
+    if (last > 0 and (enters or not exits)) or (last < 0 and (shorts or not covers)):
+        return None
+    if enters and not (exits or shorts):
+        return LONG
+    return SHORT if shorts and not (covers or enters) else FLAT
+
+
+class WeightsPortfolio(Portfolio):
+    """Rebalances at each row that has weights. At its start, it takes the latest ones."""
+
+    def __init__(self, columns: Columns) -> None:
+        def weights(day: Day) -> dict[str, float] | None:
+            answer, times, newest = columns.answer(ALL, self.schedule.newest)
+            for row in reversed(range(times.searchsorted(self._answered, "right"), newest + 1)):
+                if not isnan(next(iter(answer.values())).item(row)):
+                    return {name: column.item(row) for name, column in answer.items()}
+            return None
+
+        super().__init__(PortfolioDefinition("portfolio", weights, unit="bar"), columns.inputs, columns.file)
+        self._answered = -inf
+
+    def answer(self, closed: Closed) -> list[Target] | None:
+        """Return the targets for the latest weights since the last call that has succeeded."""
+        self._answered = self.schedule.newest if self.schedule.periods_left > 0 else -inf
+        return super().answer(closed)
+
+    def _arguments(self, members: list[Holding]) -> list[object]:
+        return []
+
+
+def _loaded(definition: ColumnsDefinition, code: Code | None) -> object:
+    """Load private copies of the files, so that what was verified is what is loaded, even during a new training."""
+    if not (definition.load and code):
+        return None
+    if definition.files and not code.files:
+        raise TypeError("its `files` cannot be verified; write @columns(files=[...]) in a .py file, and name that file")
+    with TemporaryDirectory(prefix="quorum-model-") as folder:
+        copies = {Path(folder, Path(each.path).name): each for each in code.files or ()}
+        for private, each in copies.items():
+            copy_verified(each, kept if (kept := trusted_copy(each)).is_file() else Path(each.path), private)
+        with as_book_error(f"{code.file}: its files cannot be loaded"):
+            return definition.load(*map(str, copies))

@@ -24,10 +24,13 @@ from quorum.research.comparison import Sweep
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import TABLE, run_sweep
 from quorum.research.run import Run
+from quorum.research.table import Naming
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import build_book, parse_settings
 from quorum.storage.time_span import parse_span
+from quorum.strategies.columns.definition import ColumnsDefinition
+from quorum.strategies.host.functions import as_strategy
 
 
 class CaveatWarning(UserWarning):
@@ -83,7 +86,7 @@ def replay(
     """
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
-    data, path, archive, caveats, zone = _prepared(
+    data, path, archive, caveats, naming = _prepared(
         book, rule, params, changes, archive, _Given(bars, _followed(signal, weights), series or {})
     )
     _warn(caveats)
@@ -95,7 +98,7 @@ def replay(
     _warn(running.cautions())
     if (ended := run_with_progress(running)).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")
-    run = Run(_renamed(folder, built.name, ended.log_sha256) if out is None and callable(rule) else folder, zone)
+    run = Run(_renamed(folder, built.name, ended.log_sha256) if out is None and callable(rule) else folder, naming)
     _warn((*running.unanswered, *run.caveats))
     run.caveats = (*caveats, *run.caveats)
     return run
@@ -170,7 +173,7 @@ class _Prepared(NamedTuple):
     path: Path
     archive: Location | None
     caveats: list[str]
-    zone: str | None
+    naming: Naming | None
 
 
 def _followed(signal: object, weights: object) -> list[tuple[str, dict[str, object]]]:
@@ -202,9 +205,11 @@ def _prepared(
         for suffix, each in alternatives.items():
             (frames.add_signal if kind == "signal" else frames.add_weights)(each, suffix)
     frames.add_series(given.series)
+    if callable(rule) and isinstance(strategy := as_strategy(rule), ColumnsDefinition):
+        rule = frames.shown_to(strategy, is_marked=strategy is rule)
     archive = frames.saved()
     return _Prepared(
-        *changed_settings(frames.book, rule, params, changes, archive), archive, frames.caveats, frames.zone
+        *changed_settings(frames.book, rule, params, changes, archive), archive, frames.caveats, frames.naming()
     )
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import date
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -38,6 +38,17 @@ class Growth(NamedTuple):
     def of(cls, name: str, days: TradingDays, returns: Floats) -> Growth:
         """Compound the returns of a run's days."""
         return cls(name, np.append(UNDATED, days.dates)[days.first :], np.append(1.0, 1 + returns).cumprod())
+
+    def redated(self, labels: Ints, dates: Ints) -> Growth:
+        """Move values that have the `labels` of a run's weeks or months to the `dates` on which those closed."""
+        if np.array_equal(labels, dates):
+            return self
+        labels, dates = np.append(UNDATED, labels), np.append(UNDATED, dates)
+        is_label = np.isin(self.dates, labels)
+        if not is_label.any() or (~is_label & (self.dates > labels[1]) & (self.dates < labels[-1])).any():
+            return self
+        is_label[0] &= self.dates[0] != UNDATED or is_label[:2].all()  # a start belongs to the return after it
+        return Growth(self.name, dates[labels.searchsorted(self.dates[is_label])], self.values[is_label])
 
     def starting_with(self, other: Growth) -> Growth:
         """Take an unknown start from the other investment, if their first two returns have the same dates."""
@@ -85,9 +96,9 @@ class Benchmarked(Displayed):
         return self.sentence, self.metrics
 
 
-def instrument_named(name: str, instruments: Sequence[str]) -> str | None:
+def instrument_named(name: str, instruments: Sequence[str], symbols: Mapping[str, str]) -> str | None:
     """Return the id of the one instrument with this id or symbol, if there is one."""
-    found = [each for each in instruments if name in (each, base_of(each), each.partition("@")[0])]
+    found = [each for each in instruments if name in (each, symbols.get(each), base_of(each), each.partition("@")[0])]
     return found[0] if len(found) == 1 else None
 
 

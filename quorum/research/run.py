@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from datetime import tzinfo
 from decimal import Decimal
 from functools import cached_property
 from os import PathLike, fspath
@@ -40,7 +39,7 @@ from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
 from quorum.research.earnings.shares import earnings_of
 from quorum.research.sketch import Sketch
-from quorum.research.table import Daily, Displayed, Html, Metrics, Returns, Table
+from quorum.research.table import Daily, Displayed, Html, Metrics, Naming, Returns, Table
 from quorum.schemas.base import NS_PER_DAY, base_of
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
@@ -71,12 +70,12 @@ class Run(Displayed):
         caveats: What to know before quoting a figure.
     """
 
-    def __init__(self, folder: Location, zone: tzinfo | str | None = None) -> None:
+    def __init__(self, folder: Location, naming: Naming | None = None) -> None:
         """Read the summary; the log is read when a table needs it. Raises ArchiveError unless the run has finished.
 
-        In pandas, the dates of the daily tables have the time zone `zone`. `quorum.replay` passes that of its bars.
+        `quorum.replay` passes the `naming` of its bars.
         """
-        self._zone = zone
+        self._naming = naming or Naming()
         finished = Finished.read(Path(folder).absolute())
         self.folder, self.book, self.summary = finished
         self.caveats = finished.caveats
@@ -105,7 +104,7 @@ class Run(Displayed):
     def returns(self) -> Returns:
         """Each trading day's return as a fraction, under its date. A day with only the starting price has none."""
         returns = self._days.returns(self._times, self._marks["equity"].to_numpy())
-        return Returns(self._days.counted, {"return": returns}, self._zone)
+        return Returns(self._dates[self._days.first :], {"return": returns}, self._naming.zone)
 
     @cached_property
     def positions(self) -> Daily:
@@ -113,17 +112,17 @@ class Run(Displayed):
         times, equity = self._times[self._days.ends(self._times)], self.equity["equity"].to_numpy()
         times[-1:] = NEVER  # the last mark includes fills that were reported after it
         worth = self._results.exposure.known_at(times, self._results.prices)
-        symbols = dict.fromkeys(map(base_of, worth))
+        symbols = dict.fromkeys(self._naming.symbols.get(name, base_of(name)) for name in worth)
         weights = (each / np.where(equity > 0, equity, np.nan) for each in worth.values())
         columns = zip(symbols if len(symbols) == len(worth) else worth, weights, strict=True)
-        return Daily(self._days.dates, dict(columns), self._zone)
+        return Daily(self._dates, dict(columns), self._naming.zone)
 
     @cached_property
     def equity(self) -> Daily:
         """The last of the `marks` of each trading day. `time` is that of its last price, with midnight as 23:59:59."""
         days, rows = self._days, self._marks.take(self._days.ends(self._times))
         time = pa.array(days.closes - (days.closes % NS_PER_DAY == 0), TIME)
-        return Daily(days.dates, {name: rows[name] for name in rows.column_names} | {"time": time}, self._zone)
+        return Daily(self._dates, {name: rows[name] for name in rows.column_names} | {"time": time}, self._naming.zone)
 
     @cached_property
     def marks(self) -> Table:
@@ -137,7 +136,8 @@ class Run(Displayed):
         prices or returns. Default: buy and hold. Raises BookError if it is none of these, or shares too few dates.
         """
         cash = Growth.of("cash", self._days, self._days.cash_returns(self._times, self.book))
-        return Benchmarked(self._growth(), cash, self._benchmark(benchmark), self.book.periods_per_year)
+        other = self._benchmark(benchmark).redated(self._dates, self._days.dates)
+        return Benchmarked(self._growth(), cash, other, self.book.periods_per_year)
 
     @cached_property
     def attribution(self) -> Table:
@@ -190,7 +190,7 @@ class Run(Displayed):
             return Run._growth(given)
         if not isinstance(given, str | PathLike):
             return of_frame(given)
-        if instrument := instrument_named(fspath(given), self.summary.instruments):
+        if instrument := instrument_named(fspath(given), self.summary.instruments, self._naming.symbols):
             return of_instrument(instrument, self._results)
         if not (path := Path(given)).exists():
             raise BookError(
@@ -210,6 +210,10 @@ class Run(Displayed):
     @cached_property
     def _times(self) -> Ints:
         return np.asarray(self._marks["time"].cast(pa.int64()))
+
+    @cached_property
+    def _dates(self) -> Ints:
+        return self._naming.dates(self._days)
 
     @cached_property
     def _days(self) -> TradingDays:

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
-from datetime import tzinfo
 from html import escape
 from importlib import import_module
 from types import ModuleType
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
+import numpy as np
 import pyarrow as pa
 
 from quorum.agents.common.frame import Ints
 from quorum.display.formats import NOTHING, price
 from quorum.display.output import visible
 from quorum.reports.explain.evidence import shorten
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, Columns, T, arrow_table
 
 SHOWN_ROWS = 30
@@ -86,10 +87,28 @@ class Table:
         return [f"first {SHOWN_ROWS} of {len(self):,} rows"] if len(self) > SHOWN_ROWS else []
 
 
+class Naming(NamedTuple):
+    """How a caller's bars are labeled. Daily tables take the same labels, so that pandas aligns the two."""
+
+    zone: str | None = None
+    symbols: Mapping[str, str] = {}
+    """By instrument id."""
+    periods: tuple[Ints, Ints] | None = None
+    """For bars longer than a day: when each closes, in ns, and the date of its label, in days since 1970."""
+
+    def dates(self, days: TradingDays) -> Ints:
+        """Return the label of each day. Markets that end one week on different days keep those days' dates."""
+        if self.periods is None:
+            return days.dates
+        closes, labels = self.periods
+        dates: Ints = labels.take(closes.searchsorted(days.closes), mode="clip")
+        return dates if np.diff(dates).all() else days.dates
+
+
 class Daily(Table):
     """One row per trading day. The first column is `date`, which pandas gets as the index."""
 
-    def __init__(self, dates: Ints, columns: Mapping[str, object], zone: tzinfo | str | None) -> None:
+    def __init__(self, dates: Ints, columns: Mapping[str, object], zone: str | None) -> None:
         """`dates` are days since 1970, and `zone` is the time zone that the index gets."""
         super().__init__(pa.table({"date": dates.astype("datetime64[D]"), **columns}))
         self._zone = zone

@@ -57,7 +57,7 @@ def test_figures_equal_those_of_quantstats(days: str, periods: int) -> None:
 
 def test_the_cash_rate_is_the_risk_free_rate() -> None:
     bars = market(pd.bdate_range("2021-01-04", periods=500))
-    run = trend(bars, venue={"interest": {"USD": {"credit_pct": 5}}})
+    run = trend(bars.assign(symbol="ABC/USD"), venue={"interest": {"USD": {"credit_pct": 5}}})
     returns, nights = run.returns.to_pandas(), bars.index.to_series().diff().dt.days.dropna()
     excess = returns - ((1 + 0.05 / 365) ** nights - 1)
     for name in ("sharpe", "sortino"):
@@ -77,3 +77,13 @@ def test_a_book_that_holds_a_stock_has_its_returns_under_its_dates(zone: str | N
         assert (returns - own).iloc[1:].tolist() == pytest.approx([0] * 39, abs=1e-4)
     assert run.against(bars.close).beta == pytest.approx(1, abs=1e-3)
     assert run.against(run.returns.to_polars()).beta == 1
+
+
+@pytest.mark.parametrize("period", ["W-MON", "W-FRI", "W", "MS", "ME"])
+def test_weeks_months_and_symbols_keep_their_labels(period: str) -> None:
+    bars = market(pd.date_range("2021-01-01", periods=30, freq=period))
+    run = quorum.replay(bars={"BTC-USD": bars}, signal=bars.close > 0, venue=FREE)
+    own = bars.close.pct_change().dropna()
+    assert (run.returns.to_pandas() - own).tolist() == pytest.approx([0] * 29, abs=1e-4)
+    assert run.positions.to_pandas()["BTC-USD"].tolist() == pytest.approx([0] + [1] * 29, abs=1e-3)
+    assert [run.against(each).beta for each in (bars, own, "BTC-USD", run)] == pytest.approx([1] * 4, abs=1e-3)

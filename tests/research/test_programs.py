@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import ast
-import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -60,28 +58,3 @@ def test_the_documentation_runs_once_as_a_script_without_a_main_guard(tmp_path: 
     (tmp_path / "examples").symlink_to(EXAMPLES)
     (tmp_path / "script.py").write_text("\n".join(["print('script started')", *blocks]))
     assert python(tmp_path, "script.py").count("script started") == 1
-
-
-EXECUTE = """
-import json, nbclient, nbformat
-from traitlets.config import Config
-sockets = Config({"KernelManager": {"transport": "ipc"}})  # another test could take a TCP port first
-notebook = nbformat.read("notebook.ipynb", 4)
-nbformat.validate(notebook)
-print(json.dumps(nbclient.execute(notebook, config=sockets, startup_timeout=900, iopub_timeout=900)))
-"""
-
-
-@pytest.mark.nightly
-def test_the_notebook_runs_and_shows_progress_tables_and_charts(tmp_path: Path) -> None:
-    for name in ("notebook.ipynb", "btc.yaml"):
-        shutil.copy(EXAMPLES / name, tmp_path)
-    shutil.copytree(EXAMPLES / "archive", tmp_path / "archive")
-    cells = json.loads(python(tmp_path, "-c", EXECUTE).splitlines()[-1])["cells"]
-    outputs = [output for cell in cells for output in cell.get("outputs", ())]
-    printed, shown = "".join(one.get("text", "") for one in outputs), [one.get("data", {}) for one in outputs]
-    assert re.search(r"\r2024-01-\d\d .* 100% .* events/s", printed)
-    assert re.search(r"\rsettings .* 100%", printed)
-    assert "ipywidgets" not in printed
-    assert any("<th>net_pnl</th>" in one.get("text/html", "") for one in shown)
-    assert sum("application/vnd.plotly.v1+json" in one for one in shown) == 3

@@ -94,7 +94,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def cash_returns(self) -> tuple[float, ...]:
         """What cash earned on each of the days."""
-        return self.cash or (0.0,) * len(self.days)
+        return self.cash or (0.0,) * len(self.returns)
 
     @property
     def traded_to_the_end(self) -> bool:

@@ -13,6 +13,7 @@ import numpy as np
 
 from quorum.agents.common.calendar import SATURDAY, Calendar, calendars, weekday_of
 from quorum.agents.common.frame import Floats, Ints
+from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import money_of
@@ -51,7 +52,8 @@ class TradingDays(NamedTuple):
             for date, close in zip(dates[is_last].tolist(), at[is_last].tolist(), strict=True):
                 last[date] = max(close, last.get(date, 0))
         dates, closes = np.array(sorted(last.items()), np.int64).reshape(-1, 2).T
-        has_moved = any((at[1:2] <= closes[:1]).any() for seen in markets.values() for at in seen)
+        first_end = closes[0] if len(closes) > 1 else NEVER  # the last day takes all that follows it
+        has_moved = any((at[1:2] <= first_end).any() for seen in markets.values() for at in seen)
         return cls(dates, np.maximum.accumulate(closes), int(not has_moved))
 
     @property

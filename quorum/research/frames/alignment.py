@@ -33,6 +33,10 @@ class Timeline:
         self._closes[steps, places] = closed
         self._ends: Ints = self._closes.max(axis=1)
 
+    def periods(self) -> tuple[Ints, Ints]:
+        """Return when each step's last bar closes, in ns, and the date of its label, in days since 1970."""
+        return self._ends, self._labels.local // NS_PER_DAY
+
     def signal(self, found: Sequence[Cells], name: str) -> Published:
         """Return positions as a `column`."""
         for cells in found:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 from shutil import copyfile, copytree
@@ -13,6 +14,8 @@ import numpy as np
 import pyarrow as pa
 
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
+from quorum.archive.importers.column_names import fields_among, plain
+from quorum.archive.importers.column_types import is_number
 from quorum.archive.importers.series import with_ids
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import SYMBOL
@@ -20,11 +23,13 @@ from quorum.archive.layout import encoded_rows, source_digest
 from quorum.research.books import BookLike
 from quorum.research.frames.alignment import Timeline
 from quorum.research.frames.bars import folder_for, imported, new_archive
-from quorum.research.frames.cells import UNTRADED, Reader
-from quorum.research.frames.tables import bar_table, fields_of
-from quorum.schemas.base import MARKET, base_of
+from quorum.research.frames.cells import UNTRADED, Cells, Reader
+from quorum.research.frames.tables import bar_table, column_labels, fields_of, is_pandas
+from quorum.research.table import Naming
+from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.strategies.columns.definition import MISSING, PRICES, ColumnsDefinition
 
 
 class Frames:
@@ -49,6 +54,16 @@ class Frames:
         """The time zone of the bars' labels, if they have one."""
         return next((each.tz for each in self._table.schema.types if pa.types.is_timestamp(each)), None)
 
+    def naming(self) -> Naming:
+        """Return how the bars are labeled."""
+        symbols = {}
+        if column := fields_of(self._table).get("symbol"):
+            rows, own, *_ = self._bars.seen_by(self._built)
+            places, firsts = np.unique(own, return_index=True)
+            given = self._table[column].take(rows[firsts]).to_pylist()
+            symbols = {self._built.instruments[k].id: str(name) for k, name in zip(places, given, strict=True)}
+        return Naming(self.zone, symbols, self._timeline.periods() if self._bars.interval_ns > NS_PER_DAY else None)
+
     def add_signal(self, given: object, suffix: str = "") -> None:
         """Add what `follow_signal` reads. The suffix tells the alternatives of a sweep apart."""
         name = f"signal{suffix}"
@@ -66,6 +81,48 @@ class Frames:
         for key, given in series.items():
             name = f"The series {key!r}"
             self._add(key, *(self._timeline.series(cells, name) for cells in self._reader.cells(given, name)))
+
+    def shown_to(self, strategy: ColumnsDefinition, *, is_marked: bool) -> ColumnsDefinition:
+        """Add the bars' other columns. Return a strategy that sees them and the series, under the caller's names.
+
+        Without a mark, it takes the library of the bars, and returns weights if they have symbols as columns.
+        """
+        table, given, find = self._table, self._given, self._timeline.names.find
+        fields, labels = fields_of(table), {name: name for name in table.column_names} | column_labels(given)
+        numbers = [x.name for x in table.schema if is_number(x.type) or x.type == pa.bool_()]
+        numbers = [name for name in numbers if name not in (fields.get("ts"), fields.get("symbol"))]
+        is_table = "symbol" not in fields and any(find(name) is not None for name in numbers)
+        symbols = table[fields["symbol"]].unique().to_pylist() if "symbol" in fields else numbers
+        spelling = {self._built.instruments[k].id: str(x) for x in symbols if (k := find(x)) is not None}
+        spelling["time"] = "time" if self._parts else fields.get("ts", "time")
+        named = {} if is_table else {plain(name): name for name in numbers}
+        prices = {named[name]: x for x, name in fields_among("bars", tuple(named)) if name and x in PRICES}
+        spelling |= {price: labels[name] for name, price in prices.items()}
+        flags = []
+        for name in () if is_table else numbers:
+            if name not in prices and labels[name] not in self._series:
+                self._add_column(labels[name], table[name])
+                flags += [labels[name]] * (table[name].type == pa.bool_())
+        if not is_marked:
+            first = next(iter(given.values())) if isinstance(given, Mapping) else given
+            strategy = replace(
+                strategy,
+                weights=strategy.weights or is_table or (first is given and len(self._parts) > 1),
+                frame="polars" if type(first).__module__.startswith("polars") else "pandas",
+                takes_closes=is_pandas(first) and first.ndim == 1,
+            )
+        series = tuple(dict.fromkeys((*strategy.series, *self._series)))
+        return replace(strategy, series=series, spelling=spelling, flags=flags, tz=strategy.tz or self.zone)
+
+    def _add_column(self, name: str, column: pa.ChunkedArray) -> None:
+        """Add a column of the bars, as known at their closes. What is not finite stays NaN."""
+        values = column.cast(pa.float64(), safe=False).to_numpy()
+        is_known = np.isfinite(values)
+        parts = {name: np.where(is_known, values, 0.0)} | ({} if is_known.all() else {name + MISSING: ~is_known})
+        for key, each in parts.items():
+            places = self._reader.places
+            cells = Cells(self._bars.labels, places, np.where(places == UNTRADED, np.nan, each))
+            self._add(key, self._timeline.column([cells], name))
 
     def saved(self) -> Path:
         """Return the archive's folder, which is named after its contents."""

@@ -8,15 +8,19 @@ from random import Random
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
 from benchmarks.pinned import pinned
 from quorum.replay.settings import Sources
 from quorum.replay.synthetic.random_bars import Bars, bars_table
+from quorum.research.books import changed_settings
 from quorum.research.experiments import plain_books
 from quorum.research.experiments.sweep import SharedData, book_with, settings_of, sweep
+from quorum.research.frames.archive import Frames
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import build_book
@@ -36,7 +40,7 @@ CHOICES: dict[str, list[Any]] = {
     "cash": [100_000, 100_000, "12345.678", 10**8, 150, 10**11],
     "periods_per_year": [365, 252],
     "instruments.0.lot_size": ["0.0001", "0.001", "0.25", 1, "0.00000001"],
-    "instruments.0.tick_size": ["0.01", "0.01", "0.25", "0.000001"],
+    "instruments.0.tick_size": ["0.01", "0.01", "0.25", "0.000001", None, None],
     "instruments.0.multiplier": [1, 1, 5, "0.01"],
     "instruments.0.min_notional": [0, 0, 10, 100],
     "instruments.0.shortable": [True, False],
@@ -44,7 +48,7 @@ CHOICES: dict[str, list[Any]] = {
     "features.ema_slow": [4, 9, 30],
     "risk.order_pct": [1, 10, 17.3, 24.5],
     "risk.order_quantity": [None, None, 1, "2.5"],
-    "risk.max_position_pct": [25, 100],
+    "risk.max_position_pct": [25, 100, None],
     "risk.max_price_age_s": [60, 300, 10**6],
     "venue.taker_bps": [0, 0.125, 7.5, 10],
     "venue.slippage_bps": [0, 1, 33.3],
@@ -83,11 +87,44 @@ def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) ->
     assert taken
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sampled(range(72), every=5))
+def test_signals_on_fitted_books_have_the_outcome_of_the_core(
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def build(book: object, archive: Path | None, **changes: object) -> Book:
+        return build_book(*changed_settings(book, "follow_signal", None, changes, archive))
+
+    monkeypatch.chdir(tmp_path)
+    draw, choose = np.random.default_rng(seed), Random(seed).choice
+    days = np.busday_offset(
+        "2023-03-13", np.arange(ROWS), holidays=["2023-04-07", "2023-05-29", "2023-06-19", "2023-07-04"]
+    )
+    hours = (days[:, None] + np.arange(810, 1_200, 60).astype("timedelta64[m]")).ravel()[:ROWS]  # New York's sessions
+    times = (days, hours, days[0] + np.arange(ROWS))[seed % 3].astype("datetime64[ns]")
+    prices = (50 * np.exp(draw.normal(0, 0.01, 2 * ROWS).cumsum())).round(choose([2, 14])).reshape(-1, 2).T
+    bars = {"open": prices[0], "high": prices.max(axis=0), "low": prices.min(axis=0), "volume": [1e7] * ROWS}
+    is_kept = draw.random(ROWS) < choose([1, 1, 0.9])
+    frames = Frames(
+        pa.table({"time": times, "close": prices[1]} | choose([bars, bars, {}])).filter(is_kept), None, build
+    )
+    steps = [draw.choice([*levels, np.nan, np.nan], ROWS) for levels in ([0, 1], [-1, 0, 1], [-1, -0.3, 0, 0.5, 1])]
+    frames.add_signal([*steps, 0.5 + draw.normal(0, 0.003, ROWS).cumsum()][seed % 4][is_kept])
+    book = build(frames.book, archive := frames.saved())
+    shared = SharedData(Sources(archive=archive, start_ns=choose([None, int(times[20])])), book)
+    assert shared.by_shortcut(book, {}) == shared.outcome(book, {})
+    for _ in range(5):
+        setting = {
+            path: choose(values) for path, values in CHOICES.items() if "ema" not in path and choose([True, False])
+        }
+        if found := shared.by_shortcut(book := build(frames.book, archive, **setting), setting):
+            assert found == shared.outcome(book, setting), setting
+
+
 @pytest.mark.parametrize(
     "setting",
     [
         {"strategy.stop_atr": 2},
-        {"instruments.0.tick_size": None},
         {"exits.max_hold_min": 5},
         {"breakers.max_losing_streak": 2},
         {"execution.style": "limit"},

@@ -20,6 +20,7 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.consensus.prompt import instruction_of
@@ -209,7 +210,7 @@ class SharedData:
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
-        self._noted = source.unmodeled
+        self._book, self._noted = book, source.unmodeled
         self._sampled: dict[tuple[int, ...], tuple[Prices, TradingDays]] = {}
         self._priced = Priced.at([*map(price_times, self.frames)])
 
@@ -265,7 +266,7 @@ class SharedData:
     def _shortcut(self) -> Shortcut:
         from quorum.research.experiments.sweep_shortcut import Shortcut  # noqa: PLC0415 - imports numba
 
-        return Shortcut(self.frames)
+        return Shortcut(self.frames, calendars(self._book)[0])
 
     def _measured(self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats) -> Outcome:
         """Complete an outcome that has only its counts."""

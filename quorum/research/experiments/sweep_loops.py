@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import chdir, nullcontext
-from math import floor, log10
+from math import floor, isnan, log10, nan
 from pathlib import Path
 from typing import NamedTuple, TypeVar, cast
 
@@ -30,8 +30,6 @@ ERROR = 1e-14
 """Bound on the relative error of the few float operations behind a size or a limit."""
 SIZE_DIGITS = 13
 """The sizer rounds a quantity to so many digits, and then down to lots."""
-KEEP = 2
-"""In place of a side: the rule does not know."""
 
 
 class Terms(NamedTuple):
@@ -66,28 +64,21 @@ def _next_average(average: Average, close: float) -> Average:
 
 
 @_compiled
-def cross(closes: Floats, fast: Average, slow: Average, sides: Ints) -> None:
-    """Write the side of the library's `ema_cross` after each bar."""
+def cross(closes: Floats, fast: Average, slow: Average, sides: Floats) -> None:
+    """Write the side of the library's `ema_cross` after each bar, or NaN if it has none."""
     for i in range(len(closes)):
         fast, slow = _next_average(fast, closes[i]), _next_average(slow, closes[i])
         is_warm = fast[1] >= fast[0] and slow[1] >= slow[0]
-        sides[i] = KEEP if not is_warm or fast[2] == slow[2] else 1 if fast[2] > slow[2] else -1
+        sides[i] = nan if not is_warm or fast[2] == slow[2] else 1 if fast[2] > slow[2] else -1
 
 
 @_compiled
-def decide(sides: Ints, lowest: int, turns: Ints) -> int:
-    """Write each turn's row, the side held before, the side wanted and the side reached. Return their number.
-
-    Orders after the last bar never fill.
-    """
-    count = held = 0
-    for i in range(len(sides)):
-        wanted = max(sides[i], lowest)
-        if wanted != KEEP and wanted != held:  # noqa: PLR1714 - faster without the tuple
-            turns[count, 0], turns[count, 1], turns[count, 2] = i, held, wanted
-            if i + 1 < len(sides):
-                held = wanted
-            turns[count, 3], count = held, count + 1
+def decide(positions: Floats, lowest: float, rows: Ints) -> int:
+    """Write the rows at which the wanted position changes, and return their number. NaN changes nothing."""
+    count, held = 0, 0.0
+    for i in range(len(positions)):
+        if not isnan(positions[i]) and max(positions[i], lowest) != held:
+            rows[count], count, held = i, count + 1, max(positions[i], lowest)
     return count
 
 
@@ -104,7 +95,8 @@ def _whole_lots(lots: float, terms: Terms) -> int:
 def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Terms, after: Ints) -> int:
     """Write the cash and the signed lots after each turn. Return the sum of the fees, or -1 to give up.
 
-    Each turn has its close and its fill's price in ticks, and the lots that its fills may take of the volume.
+    A turn is its row, the side held before, the side wanted and the side reached.
+    Each has its close and its fill's price in ticks, and the lots that its fills may take of the volume.
     """
     cash, held, fees = terms.cash, 0, 0
     for n in range(len(turns)):

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, cast
 import numpy as np
 
 from quorum.agents.breakers.faults import MOST_MOVE
+from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, Floats, Frame, Ints
 from quorum.agents.common.money import all_exact, divide, exact, multiply
 from quorum.agents.series.graph import Input
@@ -22,12 +23,14 @@ from quorum.replay.backtest import Backtest
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_watch import Holdings
+from quorum.research.experiments.sweep_decimals import Ledger, Turns, in_decimals
 from quorum.research.experiments.sweep_loops import ERROR, MAX_UNITS, Average, Terms, account, cross, decide
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import Side
 from quorum.storage.spool import Scratch
 from quorum.strategies.host.host import Host
+from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.strategy import StrategyHost
 
 _SIDES: tuple[Side, Side] = "sell", "buy"
@@ -50,49 +53,78 @@ def _tick_of(plain_book: Book) -> Decimal:
 class Shortcut:
     """The bars of a sweep, and the exact prices that its books share."""
 
-    def __init__(self, frames: Sequence[Frame]) -> None:
+    def __init__(self, frames: Sequence[Frame], calendar: Calendar | None) -> None:
         """Take the market data of one instrument."""
         self._times = np.concatenate([each.observed_at for each in frames])
         columns = (np.concatenate([each.values[:, column] for each in frames]) for column in (0, 3, 4))
         self._opens, self._closes, self._volumes = columns
         bar_ns, count = int(frames[0].values[0, 5]), len(self._times)
-        is_regular = count > 1 and np.diff(self._times).min() >= bar_ns and all(_are_bars(x, bar_ns) for x in frames)
+        are_apart = count > 1 and np.diff(np.concatenate([each.number for each in frames])).min() >= bar_ns
+        is_regular = are_apart and all(_are_bars(each, bar_ns, calendar) for each in frames)
+        self._series = frames[0].series
         self._bar_ns = bar_ns if is_regular else 0
         self._range = min(self._opens.min(), self._closes.min()), max(self._opens.max(), self._closes.max())
-        self._sides, self._turns = np.empty(count, np.int64), np.empty((count, 4), np.int64)
+        self._sides, self._rows = np.empty(count), np.empty(count, np.int64)
         self._fills: dict[tuple[Decimal, float], Ints] = {}
         self._marks: dict[int, tuple[Ints, Any, Any]] = {}
 
     def trade(self, run: Backtest) -> Traded | None:
         """Return what a backtest of a plain book would do once it is started, or None if only the core knows."""
-        book, (lowest, highest) = run.desk.book, self._range
-        instrument, (terms, scale) = book.instruments[0], _terms(book)
-        tick = float(_tick_of(book))
-        is_in_range = tick < lowest and max(highest / tick, *terms) < MAX_UNITS
-        if self._bar_ns != book.features.bar_s * NS_PER_S or not is_in_range:
+        book, instrument, last = run.desk.book, run.desk.book.instruments[0], len(self._times) - 1
+        is_known = self._bar_ns == book.features.bar_s * NS_PER_S and self._range[0] > float(instrument.tick_size or 0)
+        if not is_known or (positions := self._positions(run)) is None:
             return None
-        cross(self._closes, _average(run, "fast"), _average(run, "slow"), self._sides)
-        turns = self._turns[: decide(self._sides, -instrument.shortable, self._turns)]
-        rows, before, wanted, reached = turns.T
-        following = np.minimum(rows + 1, len(self._times) - 1)
-        closes, fills = self._closes[rows] / tick, self._fill_prices(book, following, (wanted > before).astype(int))
+        rows = self._rows[: decide(positions, lowest := -float(instrument.shortable), self._rows)]
+        wanted, following = np.maximum(positions[rows], lowest), np.minimum(rows + 1, last)
+        turns = Turns(rows, wanted, self._closes[rows], self._opens[following], self._available_lots(book, following))
+        is_whole = instrument.tick_size is not None and not (wanted % 1).any()
+        ledger = self._in_ticks(book, turns) if is_whole else in_decimals(run.desk, turns, last)
+        return self._traded(book, ledger) if ledger else None
+
+    def _positions(self, run: Backtest) -> Floats | None:
+        """Return the position that is wanted after each bar, or NaN for no change."""
+        if run.desk.book.strategy.rule == "ema_cross":
+            cross(self._closes, _average(run, "fast"), _average(run, "slow"), self._sides)
+            return self._sides
+        signal = self._series.get(next(iter(_inputs(run).graph.series)))
+        if signal is None or (np.diff(signal.occurred_at) < 0).any() or (np.abs(signal.value) > 1).any():
+            return None
+        return np.append(0.0, signal.value)[signal.observed_at.searchsorted(self._times, "right")]
+
+    def _in_ticks(self, book: Book, turns: Turns) -> Ledger | None:
+        """Return what the compiled account makes of whole positions, or None to give up."""
+        (terms, scale), tick, rows, wanted = _terms(book), _tick_of(book), turns.rows, turns.wanted.astype(np.int64)
+        if max(self._range[1] / float(tick), *terms._replace(max_share=0)) >= MAX_UNITS:
+            return None
+        before, fills_at = np.append(0, wanted)[:-1], np.minimum(rows + 1, len(self._times) - 1)
+        sides = np.column_stack((rows, before, wanted, np.where(fills_at > rows, wanted, before)))
+        closes, fills = turns.closes / float(tick), self._fill_prices(book, fills_at, (wanted > before).astype(int))
         accounts = np.full((len(rows) + 1, 2), (terms.cash, 0), np.int64)
-        fees = account(turns, closes, fills, self._available_lots(book, following), terms, accounts[1:])
+        fees = account(sides, closes, fills, turns.available, terms, accounts[1:])
         if fees < 0 or (np.maximum(fills / closes, closes / fills) >= MOST_MOVE).any():
             return None
-        at, has_filled = self._times[following], before != reached
-        opens, ends = has_filled & (reached != 0), has_filled & (before != 0)
-        costs = _floats(accounts[1:, 1][opens], instrument.lot_size) * _floats(fills[opens], _tick_of(book))
+        count = np.count_nonzero(fills_at > rows)  # orders after the last bar never fill
+        costs = _floats(accounts[1:, 1], book.instruments[0].lot_size) * _floats(fills, tick)
+        ordered = rows.repeat(abs(wanted - before))
+        return Ledger(ordered, fills_at[:count], accounts[: count + 1], costs[:count], fees / scale, scale)
+
+    def _traded(self, book: Book, ledger: Ledger) -> Traded:
+        at, sides = self._times[ledger.filled], np.append(0.0, np.sign(ledger.costs))
+        was_open, is_open = sides[:-1] != 0, sides[1:] != 0
         holdings = Holdings(Scratch())
-        holdings.since.extend(at[opens].tobytes())
-        holdings.cost.extend(costs.tobytes())
-        holdings.until.extend(at[ends].tobytes())
-        holdings.approved_at.extend(self._times[rows].repeat(abs(wanted - before)).tobytes())
-        entries, exits, orders = int(opens.sum()), int(ends.sum()), len(holdings.approved_at)
+        holdings.since.extend(at[is_open].tobytes())
+        holdings.cost.extend(ledger.costs[is_open].tobytes())
+        holdings.until.extend(at[was_open].tobytes())
+        holdings.approved_at.extend(self._times[ledger.ordered].tobytes())
         counted = Outcome(
-            setting={}, orders=orders, fills=entries + exits, fees=fees / scale, trades=exits, ends_open=entries > exits
+            setting={},
+            orders=len(ledger.ordered),
+            fills=int((ledger.ordered < len(self._times) - 1).sum()),
+            fees=ledger.fees,
+            trades=int((was_open & (np.diff(sides) != 0)).sum()),
+            ends_open=bool(sides[-1]),
         )
-        return Traded(counted, holdings, *self._marked(book, at, accounts, scale))
+        return Traded(counted, holdings, *self._marked(book, at, ledger.accounts, ledger.scale))
 
     def _available_lots(self, book: Book, rows: Ints) -> Floats:
         """Return how many lots are sure to fill in these bars. One without volume may be a suspension, so it has 0."""
@@ -131,18 +163,26 @@ class Shortcut:
         return times, equity.astype(np.float64)
 
 
+def _inputs(run: Backtest) -> Inputs:
+    return cast("StrategyHost", cast("Host", run.strategy).strategy).inputs
+
+
 def _average(run: Backtest, parameter: str) -> Average:
     """Return one of the rule's two averages as the warm-up has left it."""
-    inputs = cast("StrategyHost", cast("Host", run.strategy).strategy).inputs
+    inputs = _inputs(run)
     indicators, ema = inputs.indicators, cast("Input", inputs.arguments[parameter])
     seed, _, period, _ = indicators.nodes[ema.node].arguments
     (mean, bars), value = (indicators.values[indicators.slot(each, 0)] for each in (seed, ema))
     return float(period), bars, mean if bars < period else value
 
 
-def _are_bars(frame: Frame, bar_ns: int) -> bool:
-    """Return whether all rows are bars of this length that were known when they closed."""
-    is_timely = (frame.number + bar_ns == frame.occurred_at) & (frame.occurred_at == frame.observed_at)
+def _are_bars(frame: Frame, bar_ns: int, calendar: Calendar | None) -> bool:
+    """Return whether all rows are bars of this length in the sessions that were known when they closed."""
+    opens, closes = frame.number, frame.number + bar_ns
+    if calendar:
+        opens, closes = calendar.trading_span(opens, closes, closes - opens)
+    is_timely = (opens < closes) & (closes == frame.occurred_at) & (closes == frame.observed_at)
+    is_timely &= (opens == frame.number) | (bar_ns >= NS_PER_DAY)
     return bool((is_timely & (frame.kind == BAR) & (frame.values[:, 5] == bar_ns)).all())
 
 

@@ -29,6 +29,7 @@ nav:
       - Backtest:
           - books.md
           - strategies.md
+          - columns.md
           - porting.md
           - portfolios.md
           - timing.md
@@ -36,6 +37,7 @@ nav:
           - explaining.md
           - experiments.md
           - python.md
+      - frames.md
           - machine-learning.md
       - Data:
           - data.md

@@ -140,6 +140,8 @@ def sweep(
     settings = settings_of(varied)
     followed = _followed(signal, weights)
     followed += [(kind, {suffix_of(name): x for name, x in named.items()}) for kind, named in alternatives.items()]
+    if callable(rule):  # a varied parameter needs no default
+        changes |= {place: values[0] for place, values in varied.items() if place.startswith("strategy.with.")}
     data, path, archive, caveats, _ = _prepared(
         book, rule, params, changes, archive, _Given(bars, followed, series or {})
     )

@@ -116,8 +116,14 @@ def wanted(day, past=history(60)):
         ("import talib", Rsi, RULE.format("Rsi"), "A"),
         ("from sklearn import linear_model", RefittedMonthly, RULE.format("RefittedMonthly"), "A"),
         ("from scipy import optimize", least_variance, PORTFOLIO, "ABC"),
+        (
+            "import talib\nfrom quorum import columns",
+            Rsi,
+            "@columns\ndef wanted(df):\n    return talib.RSI(df.close, 5) < 50\n",
+            "A",
+        ),
     ],
-    ids=["ta-lib", "scikit-learn", "optimizer"],
+    ids=["ta-lib", "scikit-learn", "optimizer", "columns"],
 )
 def test_paper_equals_a_replay_across_kills(library: str, part: Any, strategy: str, symbols: str) -> None:
     """One kill comes in the middle of a month, when only the saved state has the model, and one at a month's end."""

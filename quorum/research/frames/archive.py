@@ -15,7 +15,6 @@ import pyarrow as pa
 
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.archive.importers.column_names import fields_among, plain
-from quorum.archive.importers.column_types import is_number
 from quorum.archive.importers.series import with_ids
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import SYMBOL
@@ -89,7 +88,7 @@ class Frames:
         """
         table, given, find = self._table, self._given, self._timeline.names.find
         fields, labels = fields_of(table), {name: name for name in table.column_names} | column_labels(given)
-        numbers = [x.name for x in table.schema if is_number(x.type) or x.type == pa.bool_()]
+        numbers = [x.name for x in table.schema if pa.types.is_primitive(x.type) and not pa.types.is_temporal(x.type)]
         numbers = [name for name in numbers if name not in (fields.get("ts"), fields.get("symbol"))]
         is_table = "symbol" not in fields and any(find(name) is not None for name in numbers)
         symbols = table[fields["symbol"]].unique().to_pylist() if "symbol" in fields else numbers

@@ -121,6 +121,12 @@ def bar_table(bars: Any) -> tuple[pa.Table, dict[str, Ints]]:
     return table, {symbol: np.arange(end - len(tables[symbol]), end) for symbol, end in zip(tables, ends, strict=True)}
 
 
+def column_labels(bars: Any) -> dict[str, str]:
+    """Return what the frames of single symbols call the columns that `bar_table` has in lower case."""
+    labels = (label for frame in _by_symbol(bars).values() for label in getattr(frame, "columns", ()))
+    return {label.lower(): label for label in labels if isinstance(label, str)}
+
+
 def _by_symbol(bars: Any) -> Mapping[object, Any]:
     """Return the frames in a dict of them or in yfinance's two levels of columns, or a series under its name."""
     if isinstance(bars, Mapping):

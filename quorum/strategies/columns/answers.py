@@ -121,7 +121,8 @@ def _time_columns(returned: Any) -> list[str]:
 def _times_of(returned: Any, table: Table) -> Ints | None:
     """Return the labels of a series or a frame in s, or None if its rows are only numbered."""
     if hasattr(index := getattr(returned, "index", None), "tz"):
-        times = returned.index.tz_localize(None).values if table.has_dates else returned.index.values
+        times = returned.index
+        times = times.tz_convert(None) if times.tz and not table.has_dates else times.tz_localize(None)
     elif names := _time_columns(returned):
         times = returned[names[0]]
         times = times.dt.date() if table.has_dates and hasattr(times, "dt") else times

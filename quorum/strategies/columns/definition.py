@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
 from inspect import Parameter, signature
 from typing import Any, Literal
@@ -31,12 +31,13 @@ class ColumnsDefinition(Definition):
     cuts: int = 32
     files: Sequence[str] = ()
     load: Function | None = None
-    series: Mapping[str, str] = field(default_factory=dict)
-    """The published series, by the names of their columns."""
+    series: Sequence[str] = ()
     flags: Collection[str] = ()
-    """Those columns that hold True or False."""
+    """Those series that hold True or False."""
     spelling: Mapping[str, str] = field(default_factory=dict)
-    """What the frame calls the prices and the time, such as `Close` for `close`."""
+    """What the frame calls the prices, the time and the instruments, such as `Close` for `close`."""
+    takes_closes: bool = False
+    """Whether it receives only the closes, because the bars were passed as one series."""
 
     def __post_init__(self) -> None:
         if not self._signature:
@@ -129,7 +130,7 @@ def columns(
             marked,
             reenters=False,
             weights=weights,
-            series={name: name for name in ([series] if isinstance(series, str) else series)},
+            series=[series] if isinstance(series, str) else series,
             frame=frame,
             tz=tz,
             warm_up=warm_up,
@@ -140,29 +141,3 @@ def columns(
         )
 
     return mark if function is None else mark(function)
-
-
-def is_over_columns(rule: object) -> bool:
-    """Return whether a rule is a function that is marked with `@columns`, or with nothing."""
-    return isinstance(rule, ColumnsDefinition) or (callable(rule) and not isinstance(rule, Definition))
-
-
-def for_frames(
-    rule: Callable[..., Any],
-    *,
-    names: Mapping[str, str],
-    flags: Collection[str] = (),
-    tz: str | None = None,
-    is_table: bool = False,
-    is_polars: bool = False,
-) -> ColumnsDefinition:
-    """Return a strategy that sees its frame as the caller of `quorum.replay` has passed it.
-
-    `names` has the price or the series behind each of the caller's columns. `is_table` is whether those were symbols.
-    """
-    if not isinstance(rule, ColumnsDefinition):
-        plain: ColumnsDefinition = columns(rule, frame="polars" if is_polars else "pandas")
-        rule = replace(plain, weights=is_table or plain.first == "closes")
-    spelling = {source: label for label, source in names.items() if source in (*PRICES, "time")}
-    series = {label: source for label, source in names.items() if source not in spelling}
-    return replace(rule, spelling=spelling, series={**rule.series, **series}, flags=flags, tz=rule.tz or tz)

@@ -49,7 +49,7 @@ class Frames:
         definition = self._definition
         if definition.first in self._table.columns:
             return self.column(definition.first)
-        if definition.weights:
+        if definition.weights or definition.takes_closes:
             return self.column("close")
         return self._frame({label: self._values(name) for label, name in self.names.items()})
 
@@ -108,6 +108,8 @@ def _lenient_frame(pd: Any) -> Any:
             return Bars
 
         def __getitem__(self, key: Any) -> Any:
+            if type(key) is list and all(isinstance(x, str) for x in key) and not {*key} <= {*self.columns}:
+                return Bars({each: self[each] for each in key})
             found = self._alias(key) if isinstance(key, str) and key not in self.columns else None
             return super().__getitem__(key) if found is None else found
 

@@ -63,6 +63,7 @@ class Columns:
         """Load its library and its files. Raises BookError or TypeError."""
         self.definition, self.rows, self.inputs, self.file = rows.definition, rows, inputs, file
         library_of(self.definition)
+        self.symbols = [*map(self.definition.spelling.get, inputs.desk.instruments, inputs.symbols)]
         self._features = [name for name, each in inputs.arguments.items() if type(each) is Input]
         self._given = {name: each for name, each in inputs.arguments.items() if name not in self._features}
         fitted = _loaded(self.definition, inputs.desk.book.strategy.code)
@@ -128,8 +129,8 @@ class Columns:
     def _table(self, rows: Rows, k: int) -> Table:
         """Return the function's bars. Those of one instrument begin when its features have values, as in training."""
         if k == ALL:
-            return rows.panel(self.inputs.symbols)
-        table = rows.table(k, self.inputs.symbols[k])
+            return rows.panel(self.symbols)
+        table = rows.table(k, self.symbols[k])
         firsts = (np.append(np.isnan(table.columns[name]), False).argmin() for name in self._features)
         return table.cut(int(max(firsts, default=0)), len(table.times))
 
@@ -195,11 +196,13 @@ class WeightsPortfolio(Portfolio):
     """Rebalances at each row that has weights. At its start, it takes the latest ones."""
 
     def __init__(self, columns: Columns) -> None:
+        ids = dict(zip(columns.symbols, columns.inputs.desk.instruments, strict=True))
+
         def weights(day: Day) -> dict[str, float] | None:
             answer, times, newest = columns.answer(ALL, self.schedule.newest)
             for row in reversed(range(times.searchsorted(self._answered, "right"), newest + 1)):
                 if not isnan(next(iter(answer.values())).item(row)):
-                    return {name: column.item(row) for name, column in answer.items()}
+                    return {ids[name]: column.item(row) for name, column in answer.items()}
             return None
 
         super().__init__(PortfolioDefinition("portfolio", weights, unit="bar"), columns.inputs, columns.file)

@@ -6,10 +6,12 @@ import inspect
 import re
 from collections.abc import Iterator
 from textwrap import dedent, indent
+from typing import cast
 
 from quorum.agents.series.define import Definition, Function, Series, rule
 from quorum.agents.series.portfolio import portfolio
 from quorum.schemas.errors import BookError
+from quorum.strategies.columns.definition import ColumnsDefinition, columns
 
 
 def as_strategy(function: Function) -> Definition:
@@ -22,7 +24,9 @@ def as_strategy(function: Function) -> Definition:
             return portfolio(function)
         if names[:1] == ("bar",) or names[1:2] == ("last",):
             return rule(function)
-    except TypeError as error:
+        if not inspect.isbuiltin(function):
+            return cast("Definition", columns(function, weights=names[:1] == ("closes",)))
+    except (TypeError, ValueError) as error:
         raise BookError(f"rule: {error}") from None
     raise BookError("rule must be a function of `bar, last`, of `day`, or of a frame")
 
@@ -31,18 +35,21 @@ def text_of(strategy: Definition) -> str:
     """Return a function's text with its mark, followed by the numbers that it reads from outside that text."""
     try:
         source = dedent(inspect.getsource(strategy.function))
-    except OSError:  # it was typed at a prompt
+    except (OSError, TypeError):  # it was typed at a prompt, or is a `partial`
         source = ""
+    mark = "columns(weights=True)" if isinstance(strategy, ColumnsDefinition) and strategy.weights else strategy.role
     if not (source and strategy.name.isidentifier()):  # a lambda's line may be half a statement
-        source = indent(source, "# ") + f"@{strategy.role}\ndef function(): ...\n"
-    elif not re.search(rf"^@(quorum\.)?{strategy.role}\b", source, re.MULTILINE):
-        source = f"@{strategy.role}\n{source}"
+        source = indent(source, "# ") + f"@{mark}\ndef function(): ...\n"
+    elif not re.search(rf"^@(quorum\.)?{re.escape(mark)}", source, re.MULTILINE):
+        source = f"@{mark}\n{source}"
     return source + "".join(f"# {line}\n" for line in _outer_values(strategy))
 
 
 def _outer_values(strategy: Definition) -> Iterator[str]:
     """Strings are left out, because one may be a key."""
-    outer = inspect.getclosurevars(strategy.function)
+    if isinstance(strategy, ColumnsDefinition):
+        yield f"it takes {strategy.frame} in {strategy.tz or 'UTC'}, with the series {[*strategy.series]}"
+    outer = inspect.getclosurevars(strategy.function if inspect.isfunction(strategy.function) else lambda: None)
     for name, value in sorted({**outer.globals, **outer.nonlocals, **strategy.defaults}.items()):
         if isinstance(value, int | float | Series):
             yield f"{name} is {'a series' if isinstance(value, Series) else value}"

@@ -142,8 +142,8 @@ class Inputs:
         """Return the series that a strategy over columns reads besides the prices."""
         if self.graph.reads("tone") or self.histories:
             raise TypeError("a strategy over columns cannot read `sentiment`, `texts` or `history`; write a @rule")
-        graph, named = self.graph, definition.series.items()
-        found = {label: graph.number(label, published_series(x, graph.series.get(x)), 0) for label, x in named}
+        graph = self.graph
+        found = {x: graph.number(x, published_series(x, graph.series.get(x)), 0) for x in definition.series}
         return found | {name: each for name, each in self.arguments.items() if type(each) is Input}
 
     def is_warm(self, k: int) -> bool:

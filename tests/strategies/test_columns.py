@@ -1,0 +1,167 @@
+"""Strategies over columns, on frames of NumPy. tests/crosscheck/test_columns.py has those of pandas and Polars."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+from quorum import QuorumError, columns, replay, sweep
+from quorum.replay.backtest import Backtest, Data
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.codec import decode
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.market import SeriesPublished
+from quorum.schemas.events.weights import WeightsWanted
+from quorum.storage.book.files import load_book
+from quorum.storage.warm_up_bars import histories
+from quorum.strategies.host.loading import code_of
+from tests.agents.scene import all_of
+from tests.cli.commands import EXAMPLES, quorum
+from tests.core.runs import at, daily_book, days, event, replayed
+from tests.replay.market import engine_of
+from tests.replay.memorylog import MemoryLog
+from tests.simulation.hostile import frame_of
+from tests.strategies.live import LiveBook
+from tests.strategies.models import first_rows, write_model
+
+pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
+WALKS = (100 + np.random.default_rng(1).normal(size=(2, 60)).cumsum(axis=1)).round(2).tolist()
+WALKS[1][:5], WALKS[1][20] = [None] * 5, None
+MARKET = frame_of([*days(*WALKS[0]), *days(*WALKS[1], of=1)], ("A/USD@x", "B/USD@x"))
+END = "2024-01-01T04:00"
+SIGNAL = """
+@columns(frame="numpy", warm_up=3)
+def wanted(close):
+    print("call")
+    return close > close.cumsum() / np.arange(1, len(close) + 1)
+"""
+WEIGHTS = """
+@columns(
+    frame="numpy",
+    history=10,
+    weights=True,
+)
+def wanted(closes, is_last_of_week):
+    print("call")
+    return {x: np.where(is_last_of_week, closes[x] / 400, np.nan) for x in "AB"}
+"""
+
+
+def book_of(source: str) -> Book:
+    code = Code.of("mine.py", f"import numpy as np\nfrom quorum import columns\n{source}")
+    return daily_book("AB", strategy={"rule": code})
+
+
+def backtested(function: Any, **options: Any) -> None:
+    book = daily_book("AB", strategy={"rule": code_of(columns(function, frame="numpy", **options))})
+    Backtest(book, Data([MARKET])).complete()
+
+
+@pytest.mark.parametrize("source", [SIGNAL, WEIGHTS], ids=["signal", "weights"])
+def test_one_call_gives_the_log_of_a_call_per_bar(source: str, capsys: pytest.CaptureFixture[str]) -> None:
+    book, split = book_of(source), [event(ActionTaken, 30.5, "A/USD@x", action="split", per_share=2.0)]
+    list(engine_of(book, by_bar := MemoryLog()).run([MARKET], split))
+    run = Backtest(book, Data([MARKET], split), sink=(at_once := MemoryLog()))
+    run.foresee()
+    capsys.readouterr()
+    run.complete()
+    assert not capsys.readouterr().out
+    assert at_once.lines == by_bar.lines
+    assert len(by_bar.lines["orders"]) > 5
+
+
+def test_a_bar_that_was_not_foreseen_is_answered_anew() -> None:
+    book = book_of('@columns(frame="numpy", series=["x"])\ndef wanted(bars): return bars.x')
+    engine = engine_of(book, log := MemoryLog())
+    engine.strategy.strategy.columns.foresee([MARKET], ())  # type: ignore[attr-defined]
+    list(engine.run([MARKET], [event(SeriesPublished, 9.5, "A/USD@x", name="x", reading=0.5)]))
+    wanted = all_of(PositionWanted, [*map(decode, log.lines["signals"])])
+    assert [(x.observed_at, x.position) for x in wanted if x.position] == [(at(10), 0.5)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", [SIGNAL, WEIGHTS], ids=["signal", "weights"])
+def test_a_live_book_that_restarts_at_every_bar_wants_the_same(source: str) -> None:
+    def wanted(events: Any) -> list[object]:
+        turns = [(x.observed_at, x.key, x.position) for x in all_of(PositionWanted, events) if "wants" in x.reason]
+        return [*turns, *((x.observed_at, x.weights) for x in all_of(WeightsWanted, events))]
+
+    Backtest(book := book_of(source), Data([MARKET]), sink=(log := MemoryLog())).complete()
+    live = LiveBook(book, at(0))
+    for time in np.unique(MARKET.observed_at):
+        live.journal(*(MARKET.event(int(row), "", 0) for row in np.flatnonzero(MARKET.observed_at == time)))
+        live.wait(0)
+        live.answer()
+    assert wanted(live.emitted) == wanted([decode(x) for lines in log.lines.values() for x in lines]) != []
+
+
+@pytest.mark.parametrize(
+    ("answer", "held"),
+    [
+        ({"position": [np.nan, 1, np.nan, -1, 0]}, [0, 1, 1, -1, 0]),
+        ({"entries": [1, 1, 1, 0, 0], "exits": [1, 0, 1, 1, 0]}, [0, 1, 1, 0, 0]),
+        ({"entries": [1, 0, 1, 1, 0], "short_entries": [0, 1, 1, 0, 0]}, [1, -1, -1, 1, 1]),
+        (
+            {"enter_long": [1, 0, 0, 0, 0], "enter_short": [0, 1, 1, 0, 0], "exit_long": [0, 0, 1, 0, 0]},
+            [1, 1, -1, -1, -1],
+        ),
+        ({"entries": [1, 1, 1, 1, 1], "sl_stop": [0.05] * 5}, [1, 0, 1, 1, 1]),
+        ({"position": [1, 1, 1, 0, 1], "stop": [95] * 5}, [1, 0, 0, 0, 1]),
+    ],
+)
+def test_what_an_answer_holds_at_the_next_close(answer: dict[str, list[float]], held: list[int]) -> None:
+    strategy = columns(lambda close: {name: [*x, np.nan][: len(close)] for name, x in answer.items()}, frame="numpy")
+    market = days(100, 100, (100, 100, 90, 100), 100, 100, 100)
+    book = daily_book(instrument={"shortable": True})
+    assert [np.sign(replayed(book, strategy, market[:n]).held().get("A", 0)) for n in range(2, 7)] == held
+
+
+@pytest.mark.parametrize(
+    ("function", "options", "words"),
+    [
+        (
+            lambda close: np.diff(close, append=0) > 1,
+            {},
+            "A/USD@x: it looks ahead: its position for 2024-01-22 is 1 with all bars, but 0 when they end there",
+        ),
+        (lambda close: np.random.default_rng().random(len(close)), {}, "not repeatable"),
+        (lambda close: close < close[30], {}, "fails on the 25 bars until 2024-01-25 .*warm_up"),
+        (lambda close: close > close[0], {"history": 5}, "needs more than its history of 5 bars"),
+        (lambda close: close[-1] > 100, {}, "one value as its position"),
+        (lambda bars: bars, {}, "return one called position"),
+        (lambda closes: {"C": closes.A}, {"weights": True}, "'C' names no instrument"),
+        (lambda closes: {x: closes[x] > 0 for x in "AB"}, {"weights": True}, "divide by their number"),
+        (lambda bars: bars.x, {"series": ["x"]}, "has no series 'x'"),
+    ],
+)
+def test_a_faulty_function_has_no_result(function: Any, options: dict[str, Any], words: str) -> None:
+    with pytest.raises(QuorumError, match=words):
+        backtested(function, **options)
+
+
+def test_rows_within_the_warm_up_do_not_count() -> None:
+    backtested(lambda close: close < close[30], warm_up=31)
+
+
+def test_a_sweep_fails_only_the_settings_that_look_ahead(tmp_path: Path) -> None:
+    rule = columns(lambda close, lag: np.roll(close, lag) > close, frame="numpy", warm_up=2)
+    swept = sweep(write_model(tmp_path), {"strategy.with.lag": [1, -1]}, rule=rule, end=END, out=tmp_path / "out")
+    (table,) = (tmp_path / "out").glob("*.csv")
+    assert sorted("looks ahead" in line for line in table.read_text().splitlines()[1:]) == [False, True], swept
+
+
+@pytest.mark.slow
+def test_a_late_start_sees_all_earlier_bars_in_a_replay_in_an_audit_and_live(tmp_path: Path) -> None:
+    path, out = write_model(tmp_path, "np.arange(len(strength)) >= 200", "close"), tmp_path / "run"
+    (fill,) = replay(path, start="2024-01-01T03:00", end=END, out=out).fills.to_pylist()
+    assert str(fill["timestamp"]).startswith("2024-01-01 03:21")
+    assert "running that code again" in " ".join(quorum("audit", out, "--code", tmp_path / "dip.py").out.split())
+    frame = first_rows(book := load_book(path), 201)
+    live = LiveBook(book, now := frame.observed_at.item(198) + 1)
+    events = live.send(*histories(EXAMPLES / "archive", book, now, "ann"), *(frame.event(n, "", 0) for n in (199, 200)))
+    assert [each.position for each in all_of(PositionWanted, events)] == [0, 1]

@@ -32,7 +32,7 @@ from quorum.agents.ingestion.prices import record_row
 from quorum.agents.memory import lessons
 from quorum.agents.orders import requests
 from quorum.agents.orders.protection import reconcile_protection
-from quorum.agents.orders.reconciliation import reconcile_entries, reconcile_exits
+from quorum.agents.orders.reconciliation import leave_auctions, reconcile_entries, reconcile_exits
 from quorum.agents.record import record, record_stages, record_votes
 from quorum.agents.risk import decisions, entries, permits, reviews, routing
 from quorum.agents.rollout import rounds
@@ -235,6 +235,7 @@ def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
         if desk.now < desk.breakers.catching_up_until:
             desk.wake(desk.breakers.catching_up_until, holding)
     if may_trade or holding.goal.request or desk.constrained(holding, "close") or (trade and trade.ended_by):
+        leave_auctions(desk, holding)
         for terms, quantity in reconcile_exits(desk, holding).items():
             requests.place_exit(desk, holding, terms, decisions.approve_exit(desk, holding, terms, quantity))
     missing = reconcile_entries(desk, holding)

@@ -122,6 +122,7 @@ class Executor:
         last = tick.get("price")
         ask, bid = (last, last) if last is not None else (tick["ask"], tick["bid"])
         for order in list(self.open.values()):
+            # This venue has no auctions, so an order with an `auction` waits for its `place_from` like any other.
             active_at = max(order["observed_at"] + LATENCY_NS, order.get("place_from", 0))
             if order["instrument"] == tick["key"] and tick["observed_at"] >= active_at:
                 self.match(order, Decimal(repr(ask if order["side"] == "buy" else bid)))

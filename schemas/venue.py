@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 
 from quorum.schemas.base import Record
-from quorum.schemas.events.execution import OrderType, Side
+from quorum.schemas.events.execution import OrderType, Side, TimeInForce
 
 IN_FLIGHT_S = 70
 
@@ -40,6 +40,8 @@ class Market(Record, frozen=True, kw_only=True):
     has_stops: bool = True
     has_oco: bool = False
     has_reduce_only: bool = False
+    has_auctions: bool = False
+    """Whether it takes market and limit orders for the opening and the closing auction of a US exchange."""
     locks_position: bool = False
     """Whether closing orders lock the position, as on spot, so that it refuses one for more than is left."""
     has_unique_ids: bool = False
@@ -98,7 +100,7 @@ class Placement(Record, frozen=True, kw_only=True):
     quantity: Decimal
     limit_price: Decimal | None = None
     trigger_price: Decimal | None = None
-    time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
+    time_in_force: TimeInForce = "gtc"
     reduce_only: bool = False
     stop_id: str = ""
     stop_price: Decimal | None = None
@@ -111,6 +113,11 @@ class Placement(Record, frozen=True, kw_only=True):
     """Whether it is a stop whose answer need not be waited for, since a second one could do no harm."""
     send_by: int
     """The adapter must not send it later, by the local clock, and passes the limit on if the venue takes one."""
+
+    @property
+    def is_for_auction(self) -> bool:
+        """Whether it trades only at the open or at the close."""
+        return self.time_in_force in ("open", "close")
 
     @property
     def attached(self) -> Placement:

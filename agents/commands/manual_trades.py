@@ -19,7 +19,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import Denial
 from quorum.agents.common.sizing import SIDE_OF, fill_timeout_s
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import authors, progress
+from quorum.agents.goals import auctions, authors, progress
 from quorum.agents.goals.adoption import adopt
 from quorum.agents.goals.sizer import size_entries
 from quorum.agents.ingestion.corporate_actions import is_delisted
@@ -84,7 +84,7 @@ def _entry_objection(desk: Desk, holding: Holding, event: TradeRequested) -> str
 def _judge(desk: Desk, holding: Holding, event: TradeRequested, consent: Permit | None) -> None:
     """Try a request as the goal, and put the old goal back unless it may go ahead now."""
     before, trade = holding.goal, holding.trade
-    is_wanted = bool(before.side or before.adds or _strategy_side(holding))
+    is_wanted = bool(before.side or before.adds or _strategy_side(desk, holding))
     _adopt(desk, holding, event)
     if event.target == "flat":
         goes_ahead = _may_exit(desk, holding, event, consent, is_wanted=is_wanted)
@@ -232,7 +232,10 @@ def _reject_unsent(desk: Desk, holding: Holding, denial: Denial) -> None:
 # The end
 
 
-def _strategy_side(holding: Holding) -> int:
+def _strategy_side(desk: Desk, holding: Holding) -> int:
+    """Return the side that the strategy wants at an auction, or else now."""
+    for size in filter(None, map(auctions.size_of, desk.scheduled.get(holding.lead.name, ()))):
+        return sign(size)
     return holding.signal.stated.side if holding.signal.stated else 0
 
 
@@ -243,7 +246,7 @@ def end_if_done(desk: Desk, holding: Holding) -> None:
     signal, holding.goal = holding.signal, Goal()
     if desk.book.strategy.mode != "advisory" and not desk.book.has_portfolio:
         voted = SIDES[signal.vote.action] if signal.vote else 0
-        signal.spent_side = voted if voted == _strategy_side(holding) or authors.overrules(desk, holding) else 0
+        signal.spent_side = voted if voted == _strategy_side(desk, holding) or authors.overrules(desk, holding) else 0
         authors.return_to_strategy(desk, holding)
-    elif side := _strategy_side(holding):
+    elif side := _strategy_side(desk, holding):
         progress.end_signal(desk, holding, side, "manual")

@@ -4,7 +4,7 @@
     an answer  becomes events                                                 reports.py, trades.py, reconcile.py,
                                                                               markets.py
     a tick     compares what should be at the venue with what is,             protection.py, entries.py, share_count.py
-               and gives the one most urgent command
+               and gives the one most urgent command                          auctions.py
 
 No sequence of steps is stored, so there is none to resume after a crash. The caller makes the events durable before it
 carries out the command, and answers the command before the next tick. `unlogged.py` is the one exception, and
@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.agents.executor import (
     actions,
+    auctions,
     entries,
     inventory,
     log,
@@ -188,6 +189,7 @@ def _settle(state: State, inst: InstrumentState) -> None:
     for order in list(inst.orders.values()):
         if _is_over(state, order) and not inst.placed(order):
             log.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)
+    auctions.settle(state, inst)
     if share_count.must_wait(state, inst):
         share_count.settle(state, inst)
     else:
@@ -210,6 +212,7 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     if share_count.must_wait(state, inst):
         return share_count.tasks(state, inst)
     tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    tasks += auctions.cancels(state, inst)
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
         tasks += entries.tasks(state, inst)
@@ -279,7 +282,8 @@ def _awaits_lookup(state: State, placed: Placed) -> bool:
 def _is_ready(state: State, task: Task) -> bool:
     what = task.what
     if isinstance(what, Placed):  # one that is unconfirmed is looked up first: a cancel could overtake it
-        return what.status in ("open", "canceling") and what.cancel_at <= state.now and not _awaits_lookup(state, what)
+        must_wait = _awaits_lookup(state, what) or auctions.is_binding(state, what)
+        return what.status in ("open", "canceling") and what.cancel_at <= state.now and not must_wait
     return max(task.due, _backoff(state, task).until) <= state.now
 
 

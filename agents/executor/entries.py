@@ -117,8 +117,7 @@ def lookups(state: State) -> Iterator[Task]:
 
 
 def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
-    """Yield the next step for an entry. End it if the price or the position rules it out."""
-    request = order.request
+    """Yield the next step for an entry: a quote that it needs, or its placement."""
     positions = {key: each for key, each in state.instruments.items() if each.position}
     stale_ns = 2 * max(POLL_NS, len(positions) * WATCH_NS)  # or the first quote is stale again before the last is read
     for key, other in positions.items():
@@ -126,10 +125,16 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
         if has_price and state.now - other.quoted_at > stale_ns:  # for the day's loss
             yield Task(Rank.ENTER, ReadQuote(key), order.arrival)
             return
-    price = inst.price(request.side, state.now)
+    price = inst.price(order.request.side, state.now)
     if price is None:
-        yield Task(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
-        return
+        yield Task(Rank.ENTER, ReadQuote(inst.market.instrument), order.arrival)
+    else:
+        yield from _send_at(state, inst, order, price)
+
+
+def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) -> Iterator[Task]:
+    """Yield an entry's placement. End it if the price or the position rules it out, unless its time has yet to come."""
+    request = order.request
     auction = request.auction if state.now < request.place_from else None
     worst = request.limit_price or price * (AUCTION_MARGIN if auction else MARGIN)
     unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier

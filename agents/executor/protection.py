@@ -20,6 +20,7 @@ from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_t
 from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
+from quorum.agents.executor import auctions
 from quorum.agents.executor.log import accept, end, report, write
 from quorum.agents.executor.messages import Place, ReadHoldings, ReadQuote, ReadTrades
 from quorum.agents.executor.state import (
@@ -116,7 +117,8 @@ def obey_halts(state: State, inst: InstrumentState) -> None:
     for order in inst.orders.values():
         if order.role == "entry" and order.request.observed_at <= halted_at:
             order.cancel_reason = order.cancel_reason or reason
-    if state.now < state.killed_at + POLL_NS or any(order.is_market_exit for order in inst.orders.values()):
+    has_exit = any(order.is_market_exit and order.request.auction != "close" for order in inst.orders.values())
+    if state.now < state.killed_at + POLL_NS or has_exit:
         return
     for order, _, _ in sorted(covers(inst), key=lambda cover: cover.order.role != "stop"):
         is_closing = any(other.is_triggered and other.lot == order.lot for other in inst.orders.values())
@@ -310,11 +312,16 @@ def lacks_stop(inst: InstrumentState) -> bool:
 
 
 def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
-    """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit."""
+    """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit.
+
+    Nor does an add that waits in an auction, unless the venue would refuse the exit beside it.
+    """
+    may_pass = bool(inst.position) and not inst.market.is_one_sided
     return any(
         other.role == "entry" and other.arrival < order.arrival and other.request.side != order.request.side
         for other in inst.orders.values()
         if other.request.order_type == "market" or not other.is_wanted
+        if not (may_pass and any(placed.is_in_auction for placed in inst.placed(other)))
     )
 
 
@@ -366,7 +373,7 @@ def _close(state: State, inst: InstrumentState, closer: Order | None, quantity: 
         if placed.is_lost_close and placed.order.is_wanted and placed.left <= inst.closable(placed.placement.side):
             yield from _resend(state, inst, placed)
     if closer and quantity and _has_room(inst, closer, quantity):
-        task = Task(Rank.PROTECT, [_at_once(closer, quantity)], _blocked_until(inst))
+        task = Task(Rank.PROTECT, [_closing_draft(state, closer, quantity)], _blocked_until(inst))
         overlaps = any(_may_overlap(inst, order) for order in inst.lost_closers)
         overlaps |= _may_overlap(inst, closer) and closer.unplaced < MAX_LOOKS
         yield from _after_a_look(state, inst, task) if overlaps else [task]
@@ -387,10 +394,11 @@ def _after_a_look(state: State, inst: InstrumentState, task: Task) -> Iterator[T
         yield task
 
 
-def _at_once(order: Order, quantity: Decimal) -> Draft:
+def _closing_draft(state: State, order: Order, quantity: Decimal) -> Draft:
     if order.is_limit_exit:
         return Draft(order, "limit", quantity, order.request.limit_price, time_in_force="ioc")
-    return Draft(order, "market", quantity)
+    auction = order.request.auction if state.now < order.request.place_from else None
+    return Draft(order, "market", quantity, time_in_force=auction or "gtc")
 
 
 def _rest_limits(
@@ -423,11 +431,15 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
         return None, ZERO
     wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in inst.orders.values():
-        is_due = order.request.place_from <= state.now  # until then, the stops stay at the venue
+        is_due = auctions.is_due(state, inst, order) and not inst.placed(order)  # until then, the stops stay
         if order.is_market_exit and order.is_wanted and is_due and not _awaits_entry(inst, order):
             wanted.append((order, min(order.left, inst.closable(order.request.side))))
     reached = (order for order in _held_limits(state, inst) if order.passed_at)
     wanted += [(order, _tradable(inst, min(order.left, inst.closable(order.request.side)))) for order in reached]
+    if committed := total(p.left for p in inst.live.values() if p.is_in_auction and p.order.role == "exit"):
+        wanted = [
+            (order, min(size, max(inst.closable(order.request.side) - committed, ZERO))) for order, size in wanted
+        ]
     ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
     ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)

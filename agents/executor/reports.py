@@ -7,6 +7,7 @@ from decimal import Decimal
 
 from quorum.agents.common.money import plain
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.executor import auctions
 from quorum.agents.executor.log import accept, end, report, signal
 from quorum.agents.executor.messages import Amend, Cancel, Find, Place
 from quorum.agents.executor.state import (
@@ -249,6 +250,10 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         if is_busy:
             _wait_out(state, inst, placed)
         return
+    if placed.is_in_auction:
+        auctions.report_refusal(state, order, refusal.reason)
+        inst.doubt()
+        return
     if refusal.kind == "invalid":  # the trading filters may have changed
         state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
     elif refusal.kind == "funds":  # the account may have lost some of the position
@@ -303,7 +308,8 @@ def _reject_entry(state: State, order: Order, refusal: Refusal) -> None:
 def _give_way(inst: InstrumentState, placed: Placed, until: int) -> None:
     """Let the stop return for a while, if a closing order that needs its place fails to arrive."""
     order = placed.order
-    needs_place = placed.is_close and not (order.role == "exit" and inst.is_guarded)
+    is_closing = placed.is_close or (placed.is_in_auction and order.role == "exit")
+    needs_place = is_closing and not (order.role == "exit" and inst.is_guarded)
     can_return = inst.market.has_stops and (order.role != "stop" or order.may_rest)
     if needs_place and can_return:
         order.retry_at = until

@@ -103,7 +103,7 @@ def tasks(state: State, inst: InstrumentState) -> list[Task]:
         for placed in inst.live.values()
         if placed.status == "canceling"
         or would_open
-        or (is_halted and placed.order.is_limit_exit)
+        or (is_halted and (placed.order.is_limit_exit or placed.is_in_auction))
         or (placed.order.role == "entry" and not placed.order.is_wanted)
     ]
     return [*cancels, Task(Rank.CLARIFY, ReadHoldings(), state.now)] if inst.count == "due" else cancels

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from decimal import Decimal
 from enum import IntEnum, auto
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from quorum.agents.executor.messages import Command, instrument_of
 from quorum.agents.executor.state import Amendment, Order, Placed
-from quorum.schemas.events.execution import OrderType
+from quorum.schemas.events.execution import OrderType, TimeInForce
 
 
 class Rank(IntEnum):
@@ -31,7 +31,7 @@ class Draft(NamedTuple):
     quantity: Decimal
     limit_price: Decimal | None = None
     trigger_price: Decimal | None = None
-    time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
+    time_in_force: TimeInForce = "gtc"
     stop: Order | None = None
     stop_price: Decimal | None = None
 

@@ -13,20 +13,20 @@ from msgspec.structs import replace
 from quorum.agents.common.bars import grace_ns
 from quorum.agents.common.periods import always_open
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.adoption import with_levels_of
 from quorum.agents.state.trading import Statement, Timing
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.execution import Auction
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.execution import LAST_CALL_NS, Auction, OrderRequested
 
 LEAD_NS = 15 * NS_PER_MIN
 """How long before an auction its orders are placed. The NYSE takes those for the close until ten minutes before it."""
-LAST_CALL_NS = 30 * NS_PER_S
-"""How long before the close a venue without auctions gets them."""
 
 
 def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | None:
     """Set the legs of a new target aside that wait for an auction. Return what is to be followed at once, if any."""
+    for replaced in desk.scheduled.pop(holding.lead.name, ()):  # the levels that a target leaves out stay
+        stated.target = with_levels_of(replaced.target, stated.target)
     legs, usual, before = stated.target.legs, desk.book.execution.at, holding.lead.signal.stated
-    desk.scheduled.pop(holding.lead.name, None)
     if usual in ("open", "close") and len(legs) == 1 and not legs[0].waits:
         legs = (replace(legs[0], at=usual),)
     timed = [(_next(desk, holding, leg.at), replace(leg, at=None)) for leg in legs if leg.at]
@@ -74,6 +74,13 @@ def drop_side(desk: Desk, holding: Holding, side: int) -> None:
     _set(desk, holding, (each for each in desk.scheduled.get(holding.lead.name, ()) if size_of(each) * side <= 0.0))
 
 
+def withdraw_entries(desk: Desk, holding: Holding) -> None:
+    """Let the scheduled targets only reduce or close the position, if there is one."""
+    if scheduled := desk.scheduled.get(holding.lead.name):
+        may_hold = holding.trading.reach(1) or holding.trading.reach(-1)
+        _set(desk, holding, (replace(each, only_reduces=True) for each in scheduled if may_hold))
+
+
 def size_of(scheduled: Statement) -> float:
     """Return the signed size of a scheduled target, which has one leg."""
     return scheduled.target.legs[0].size
@@ -87,10 +94,22 @@ def _set(desk: Desk, holding: Holding, scheduled: Iterable[Statement]) -> None:
 
 def timing_of(desk: Desk, holding: Holding) -> Timing | None:
     """Return the auction that an order for the goal can still reach. A forced exit waits for none."""
-    timing, trade = holding.goal.timing, holding.trade
-    if timing is None or desk.now > timing.at or (trade and trade.ended_by) or desk.constrained(holding, "close"):
-        return None
-    return timing
+    timing = holding.goal.timing
+    return timing if timing and desk.now <= timing.at and not _is_forced(desk, holding) else None
+
+
+def _is_forced(desk: Desk, holding: Holding) -> bool:
+    return bool((holding.trade and holding.trade.ended_by) or desk.constrained(holding, "close"))
+
+
+def point_out_missed_close(desk: Desk, holding: Holding, order: OrderRequested) -> None:
+    """Warn of an order for the next open that makes up for the last close."""
+    timing, calendar = holding.goal.timing, holding.calendar
+    if not (timing and timing.auction == "close" and calendar) or _is_forced(desk, holding):
+        return
+    if order.place_from == calendar.next_open(timing.at):
+        text = f"{holding.name}: an {order.role} has missed the close, and trades at the next open"
+        desk.alert("warning", text, holding.name)
 
 
 def place_from(desk: Desk, holding: Holding) -> int:

@@ -135,6 +135,8 @@ def follow_schedule(desk: Desk, holding: Holding) -> None:
     """Take the targets whose auction is near. One that an outage has missed is traded at the market."""
     while due := auctions.take_due(desk, holding):
         _follow(desk, holding.trading, due, max(desk.equity(), ZERO))
+        if due.only_reduces:
+            withdraw_entries(desk, holding.trading)
 
 
 def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
@@ -157,8 +159,7 @@ def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) ->
 
 def withdraw_entries(desk: Desk, holding: Holding) -> None:
     """Let the strategy's last target keep what it has, and open nothing more."""
-    for side in 1, -1:
-        auctions.drop_side(desk, holding, side)
+    auctions.withdraw_entries(desk, holding)
     if holding.goal.author == "strategy":
         drop_entries(holding)
     if stated := holding.lead.signal.stated:
@@ -241,7 +242,8 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
     desk.answers.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
     for name, holding in sorted(desk.holdings.items()):
         weight = weights.get(name, 0.0)
-        if weight * scale != expected.get(name, 0.0) or (holding.wait and not holding.wait.for_exits_since):
+        is_pending = name in desk.scheduled or (holding.wait and not holding.wait.for_exits_since)
+        if weight * scale != expected.get(name, 0.0) or is_pending:
             said = {x.model: x.weights for x in vote.votes if x.weights is not None and name not in x.keeps}
             answers = ", ".join(f"{model} {100 * each.get(name, 0.0):.4g} %" for model, each in said.items())
             reason = f"the vote rebalances to {100 * weight * scale:.4g} % of equity ({answers or 'all abstain'})"

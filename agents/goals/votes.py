@@ -94,7 +94,9 @@ def expected_weights(desk: Desk) -> dict[str, float]:
     for name, holding in sorted(desk.holdings.items()):
         goal, leg, held = holding.goal, holding.goal.now, holding.held(holding.goal.side)
         is_held_up = desk.constrained(holding, "stop", "close") or (holding.wait and not holding.wait.for_exits_since)
-        if leg and not (leg.is_firm or is_held_up):
+        if (later := desk.scheduled.get(name)) and not (later[-1].only_reduces or is_held_up):
+            weights[name] = later[-1].target.legs[0].size * later[-1].scale
+        elif leg and not (leg.is_firm or is_held_up):
             weights[name] = goal.side * leg.size
         elif quantity := max(min(held, goal.most), leg.quantity if leg and not is_held_up else ZERO):
             weights[name] = goal.side * abs(float(quantity * desk.unit(holding, exact(holding.market.price)))) / equity

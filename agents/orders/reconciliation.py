@@ -12,13 +12,14 @@ from decimal import Decimal
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.rejections import DAY_IS_ENDING, VETOED
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import votes
+from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.levels import protection_of
 from quorum.agents.goals.progress import drop_leg
 from quorum.agents.orders.requests import cancel
 from quorum.agents.state.trading import Missing, Order, Refused, Terms
 
 NOT_WANTED = "the strategy no longer wants it"
+CANNOT_WAIT = "the trade no longer waits for the auction"
 
 
 def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
@@ -28,6 +29,13 @@ def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
         return False
     desk.wake(backoff.until, holding)
     return True
+
+
+def leave_auctions(desk: Desk, holding: Holding) -> None:
+    """Cancel the orders that wait for an auction if their successors would trade sooner, as after a kill."""
+    for order in holding.orders.working.values():
+        if order.held_until > desk.now and order.held_until > auctions.place_from(desk, holding):
+            cancel(desk, holding, order, CANNOT_WAIT)
 
 
 # Exits

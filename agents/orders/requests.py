@@ -45,7 +45,10 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         expires_at=approval.expires_at,
         market_price=float(entry.limit or holding.market.price),
         is_post_only=request.post_only,
+        held_until=request.place_from if request.auction else 0,
     )
+    if not entry.leg.extra:
+        auctions.point_out_missed_close(desk, holding, request)
     desk.open_entries[request.id] = None
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
     holding.orders.lots[request.id] = Lot(
@@ -79,8 +82,15 @@ def place_exit(desk: Desk, holding: Holding, terms: Terms, approval: TradeApprov
         exit_kind=approval.exit_kind,
     )
     holding.orders.working[request.id] = Order(
-        request.id, terms, approval.quantity, desk.seq, desk.now, market_price=holding.market.price
+        request.id,
+        terms,
+        approval.quantity,
+        desk.seq,
+        desk.now,
+        market_price=holding.market.price,
+        held_until=request.place_from if request.auction else 0,
     )
+    auctions.point_out_missed_close(desk, holding, request)
 
 
 def place_protection(

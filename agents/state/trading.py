@@ -226,6 +226,8 @@ class Statement(Struct):
     vote: str = ""
     """Id of the vote on weights that it comes from."""
     timing: Timing | None = None
+    only_reduces: bool = False
+    """Whether its entries were withdrawn while it waited for its auction."""
 
 
 class Signal(Struct):
@@ -515,6 +517,8 @@ class Order(Struct, gc=False):
     market_price: float = 0.0
     """For an entry or an exit: the last price when it was sent."""
     is_post_only: bool = False
+    held_until: int = 0
+    """For an order in an auction: its `place_from`."""
 
     def expected_price(self) -> float:
         """Return its trigger, else its limit, else the market's price; 0 for a level that is not a price yet."""

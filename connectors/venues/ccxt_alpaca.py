@@ -57,7 +57,7 @@ class AlpacaVenue(TableVenue):
         "balance": {"currency": "currency", "total": "cash"},
         "position": {"quantity": "qty", "side": "side"},
     }
-    WORDS: ClassVar = {"post_only": None}
+    WORDS: ClassVar = {"post_only": None, "open": "opg", "close": "cls"}
     MEANINGS: ClassVar = {
         "buy": ["buy", "long"],
         "sell": ["sell", "sell_short", "short"],
@@ -96,7 +96,7 @@ class AlpacaVenue(TableVenue):
         intent = f"{order.side}_to_close" if order and order.reduce_only else None
         values = super()._values(instrument, order) | {"intent": intent}
         # A stock that is hard to borrow takes no `gtc`, even to close. An attached stop must outlast the day.
-        if order and order.order_type == "market" and not order.stop_id:
+        if order and order.order_type == "market" and not (order.stop_id or order.is_for_auction):
             values["time_in_force"] = "day"
         return values
 
@@ -130,6 +130,7 @@ class AlpacaVenue(TableVenue):
             lot_size=Decimal(1),
             tick_size=Decimal("0.01"),
             lookup_s=self.LOOKUP_S,
+            has_auctions=True,
             has_unique_ids=True,
             reuses_ids=True,  # its guide to errors asks for a unique id only among active orders
             locks_position=True,

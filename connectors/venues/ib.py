@@ -44,6 +44,7 @@ COMMISSION_WAIT_S = 10
 SECURITIES = ("STK", "FUT", "OPT", "FOP", "CFD")
 """Types whose position IB reports and whose value is quantity x price x multiplier."""
 ORDER_TYPES = {"market": "MKT", "limit": "LMT", "stop": "STP", "take_profit": "MIT"}
+US_EXCHANGES = ("NYSE", "NASDAQ", "ISLAND", "ARCA", "AMEX", "BATS")
 ENDED: dict[str, Literal["filled", "canceled", "rejected"]] = {
     "Filled": "filled",
     "Cancelled": "canceled",
@@ -123,6 +124,7 @@ class IbVenue(Venue):
                 min_quantity=_decimal(details.minSize),
                 multiplier=_decimal(details.contract.multiplier or 1),
                 has_oco=True,
+                has_auctions=details.contract.secType == "STK" and details.contract.primaryExchange in US_EXCHANGES,
                 has_unique_ids=True,
                 has_fence=True,
                 lookup_s=0.5,
@@ -376,13 +378,14 @@ class IbVenue(Venue):
         is_first_stop = placement.order_type == "stop" and placement not in self._order_ids
         order_id = self._order_ids.setdefault(placement, client.getReqId())
         contract = self._details[placement.instrument].contract
+        order_type, tif = _type_and_life(placement)
         order = Order(
             action=placement.side.upper(),
             totalQuantity=float(placement.quantity),
-            orderType=ORDER_TYPES[placement.order_type],
+            orderType=order_type,
             lmtPrice=float(placement.limit_price or UNSET_DOUBLE),
             auxPrice=float(placement.trigger_price or UNSET_DOUBLE),
-            tif="DAY" if placement.order_type == "market" else placement.time_in_force.upper(),
+            tif=tif,
             ocaGroup=group,
             ocaType=CANCEL_OTHERS_WITH_BLOCK if group else 0,
             account=self._number,
@@ -408,6 +411,14 @@ class IbVenue(Venue):
             return [*refusals, *reports] if any(each.filled for each in reports) else [*reports, *refusals]
 
         return outcomes(self._tws.wait(lambda messages: bool(outcomes(messages))))[-1]
+
+
+def _type_and_life(placement: Placement) -> tuple[str, str]:
+    """Return IB's `orderType` and `tif`. The close has its own types, and the open its own time in force."""
+    order_type, life = ORDER_TYPES[placement.order_type], placement.time_in_force
+    if life == "close":
+        return "LOC" if placement.limit_price else "MOC", "DAY"
+    return order_type, "OPG" if life == "open" else "DAY" if order_type == "MKT" else life.upper()
 
 
 def _report(placement: Placement, perm_id: object, filled: object, status: str, reason: str = "") -> OrderReport:

@@ -62,6 +62,9 @@ class Account(Section, frozen=True, kw_only=True):
     """Name that tells several accounts at one exchange apart. Each has its own keys."""
     testnet: bool = False
     """Trade play money at the venue's testnet, demo or paper account. It has its own keys."""
+    auctions: bool = True
+    """Send trades at the open or the close to the exchange's auctions, for US stocks at Alpaca and IB. Otherwise they
+    are ordinary orders, sent at the open or 30 s before the close."""
     max_order_notional: Capital
     """Maximum notional of an entry, in the book's currency."""
     max_position_notional: Capital

@@ -9,7 +9,7 @@ from decimal import Decimal
 from typing import Literal
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.execution import OrderType
+from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.fields import Blob, DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
 
 PlacementStatus = Literal["sent", "open", "canceling", "ending", "missing", "ended", "refused", "lost"]
@@ -29,7 +29,7 @@ class PlacementStarted(Event, frozen=True, kw_only=True):
     """Id of the `OrderRequested` that it carries out, in whole or in part."""
     order_type: OrderType
     quantity: DecimalSize
-    time_in_force: Literal["gtc", "ioc", "post_only"]
+    time_in_force: TimeInForce
     send_by: Time
     """It is not sent after this time."""
     limit_price: DecimalLevel | None = None

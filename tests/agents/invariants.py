@@ -170,6 +170,7 @@ class Witness:
         age = holding.clock.age(holding.market.priced_at, now)
         assert age <= limits.max_price_age_s * NS_PER_S, "an entry on an old price"
         opens_at = holding.calendar.opens_at(now) if holding.calendar else now
+        opens_at = max(opens_at, holding.goal.timing.at if holding.goal.timing else 0)
         assert approval.place_by == opens_at + limits.max_order_delay_s * NS_PER_S
         assert approval.expires_at >= now or not (approval.expires_at or approval.request)
 

@@ -19,7 +19,7 @@ import yaml
 from msgspec.structs import replace
 
 from quorum.api.security.credentials import SCOPES
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import TradeTicked
@@ -75,6 +75,20 @@ def live() -> Iterator[Live]:
         (both := Live(rig, server)).price(100.0)
         wait_for(lambda: any(x.state_at(x.last_seq).instruments[0].price for x in server.sources.live().values()))
         yield both
+
+
+def test_a_target_for_the_close_is_filled_on_paper_then_and_passes_the_audit(live: Live, tmp_path: Path) -> None:
+    body = live.body(1)
+    body["targets"][0]["legs"][0]["at"] = "close"
+    live.rig.now = body["bar_end"] = (close := (live.rig.now // NS_PER_DAY + 2) * NS_PER_DAY) - 20 * NS_PER_MIN
+    live.price(100.0)
+    assert live.post(body).json()["status"] == "accepted"
+    assert live.orders() == []
+    live.rig.now = close - 10 * NS_PER_MIN
+    assert (live.orders(), live.rig.position) == (["stop", "entry"], 0)
+    live.rig.now = close - 30 * NS_PER_S
+    assert (live.orders(), live.rig.position > 0) == (["stop", "entry"], True)
+    live.rig.audit(tmp_path / "run")
 
 
 def test_the_documented_program_trades_once_and_passes_the_audit(live: Live, tmp_path: Path) -> None:

@@ -93,6 +93,13 @@ def test_a_fully_invested_book_sells_and_buys_at_the_same_open(latency_ms: int) 
     assert run.summary.end_equity == pytest.approx(cash + held * CLOSES[new, -1], abs=0.001)
 
 
+def test_a_purchase_that_needs_the_room_of_a_sale_at_the_close_waits_for_the_open() -> None:
+    rotation = portfolio(every="bar")(lambda day: {"B" if day.last.get("A") else "A": 1.0})
+    run = replayed(rotation, "AB", risk={"max_exposure_pct": 100}, execution={"at": "close"})
+    assert fills(run)[:3] == expected((1, "buy", CLOSES), (2, "sell", CLOSES), (3, "buy", OPENS[1:]))
+    assert [x["auction"] for x in run.orders.to_pylist()[:3]] == ["close", "close", None]
+
+
 def on_half_hours(answers: dict[int, Any]) -> list[tuple[str, float]]:
     """Replay a day whose price falls by 1 in each half hour, with an answer for some minutes since the open."""
     times, opens = np.datetime64("2023-11-13T14:30") + 30 * np.arange(13), 100.0 - np.arange(13)

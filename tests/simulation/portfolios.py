@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.agents.common.money import UNLIMITED
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import ConsensusSettings, ModelSettings
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.control import RulesChanged
@@ -50,7 +51,8 @@ BODIES = (
 def with_portfolio(scenario: Scenario) -> Scenario:
     """Return a scenario whose strategy is a portfolio that goes to the book's limits."""
     random, book = Random(f"{scenario.seed}/portfolio"), scenario.book
-    gross, most = book.risk.max_exposure_pct / random.choice((100, 100, 150)), book.risk.max_position_pct / 100
+    gross = (book.risk.max_exposure_pct or 300) / random.choice((100, 100, 150))
+    most = (book.risk.max_position_pct or 300) / 100
     shortable = tuple(name for each in book.instruments if each.shortable for name in (each.id, each.id.split("/")[0]))
     scores = random.choice(BODIES)
     body = f"""
@@ -103,9 +105,20 @@ class Weights:
         self._kept_flat_at: dict[str, int] = {}
         """When an operator last asked for `flat`. That overrules the weights of the same moment."""
         self._idle = Counter[str]()
+        self._for_close: list[Event] = []
+        """Weights and their scales that count only from 23:44:30 on."""
 
-    def faults(self, event: Event) -> Iterator[str]:  # noqa: C901, PLR0912 # one case per event type
+    def faults(self, event: Event) -> Iterator[str]:
         """Yield what is wrong with an event that the checker has just processed."""
+        day = (event.observed_at + 31 * NS_PER_MIN // 2) // NS_PER_DAY
+        while self._for_close and self._for_close[0].observed_at // NS_PER_DAY < day:
+            yield from self._faults(self._for_close.pop(0))
+        if self._checker.book.execution.at == "close" and isinstance(event, WeightsWanted | PortfolioScaled):
+            self._for_close.append(event)
+        else:
+            yield from self._faults(event)
+
+    def _faults(self, event: Event) -> Iterator[str]:  # noqa: C901, PLR0912 # one case per event type
         if name := self._checker.kept_flat_by(event):
             self._asked.add(name)
             self._kept_flat_at[name] = event.observed_at
@@ -146,7 +159,7 @@ class Weights:
 
     def _regain(self) -> None:
         sizes, limits = [100 * abs(x) for x in self._weights.values()], self._checker.limits
-        position, exposure = limits["max_position_pct"] or ZERO, limits["max_exposure_pct"] or ZERO
+        position, exposure = limits["max_position_pct"] or UNLIMITED, limits["max_exposure_pct"] or UNLIMITED
         self._regained = max(Decimal(1), min(1 / self._scale, position / max(sizes), exposure / sum(sizes)))
 
     def _of_scale(self, event: PortfolioScaled) -> Iterator[str]:

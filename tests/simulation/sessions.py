@@ -11,7 +11,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, Frame
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
@@ -54,7 +54,13 @@ def faults(event: Event, checker: Checker) -> Iterator[str]:
         is_at_open = is_open(book, event.occurred_at) and event.occurred_at < now  # the bar before may be a closed one
         if not (is_at_open or is_open(book, checker.traded_at(event))):
             yield "filled outside the sessions"
-    if isinstance(event, OrderRequested) and event.role in ("entry", "exit"):
+        if (order := checker.orders[event.order].request).auction and event.occurred_at < order.place_from:
+            yield "filled before its auction"
+    if isinstance(event, OrderRequested) and event.auction:  # only markets that never close are given auctions
+        midnight = event.place_from + (NS_PER_MIN // 2 if event.auction == "close" else 0)
+        if midnight % NS_PER_DAY or not 0 <= event.place_from - now <= 15 * NS_PER_MIN:
+            yield "not held for the coming auction"
+    elif isinstance(event, OrderRequested) and event.role in ("entry", "exit"):
         opens = next(at for at in count(now - now % NS_PER_MIN, NS_PER_MIN) if is_open(book, at))
         if event.place_from != (opens if opens > now else 0) or 0 < event.place_by < opens:
             yield "not held for the open"

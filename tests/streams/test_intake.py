@@ -25,7 +25,7 @@ from quorum.streams.journal.intake import STALE_NS, Intake, alert_about, head_of
 from quorum.streams.raw_records import Record
 from tests.agents.builders import bar
 from tests.schemas.samples import sparse
-from tests.streams.accounts import with_account
+from tests.streams.accounts import REAL_BOOK, with_account
 
 NOW = 1_700_000_000 * NS_PER_S
 
@@ -133,6 +133,7 @@ def test_a_change_request_starts_a_new_book_but_not_a_retired_one() -> None:
         (change("alpha", "{]"), "no book can run with them"),
         (change("alpha", '{"name":"alpha"}'), "no book can run with them"),
         (change("alpha", settings_of(BETA)), "are those of beta, not of alpha"),
+        (change("real", msgspec.json.encode(REAL_BOOK | {"risk": {}}).decode()), "must state risk.order_pct"),
         (change("alpha", PAID), "neither 0 nor between 0.000001 and 1,000, at `venue.taker_bps`"),
     ],
     ids=lambda invalid: invalid if isinstance(invalid, str) else "",
@@ -284,6 +285,11 @@ def test_refuses_a_second_book_in_an_account_however_it_is_dated() -> None:
     intake.running = [first]
     assert "first already trades" in accept(intake, change("twin", settings_of(with_account(first, "twin"))))
     assert accept(intake, change("first", settings_of(first), 1)) == ["first"]
+
+
+def test_refuses_settings_that_trade_at_a_close_that_has_passed() -> None:
+    optimist = parse_book({"name": "a", "instruments": [{"id": "BTC/USD@x"}], "execution": {"at": "same_close"}})
+    assert "only a backtest" in accept(Intake([]), change("a", settings_of(optimist)))
 
 
 def test_a_signed_command_that_came_too_early_cannot_be_sent_again_later() -> None:

@@ -162,7 +162,8 @@ def _order(e: execution.OrderRequested) -> str:
     away = f"{distance} from the entry price" if distance else "the market"
     role = "Post-only entry" if e.post_only else "Stop entry" if e.is_stop_entry else e.purpose.capitalize()
     limit = f", with a limit of {price(e.limit_price)}" if e.trigger_price and e.limit_price else ""
-    return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}{limit}"
+    when = f", for the {e.auction}" if e.auction else ""
+    return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}{limit}{when}"
 
 
 def _fill(e: execution.OrderFilled) -> str:
@@ -205,6 +206,7 @@ def describe_target(target: targets.Target, unit: targets.Unit) -> str:
 def _leg(leg: targets.Leg, unit: targets.Unit) -> str:
     whole = "equity" if unit == "weight" else "a full position"
     size = f"{'long' if leg.size > 0 else 'short'} with {100 * abs(leg.size):.4g} % of {whole}" if leg.size else "flat"
+    size += f" at the {leg.at}" if leg.at else ""
     terms = {"limit": leg.limit, "trigger": leg.trigger} | (asdict(leg.levels) if leg.levels else {})
     return ", ".join([size, *(f"{name} {value:.10g}" for name, value in terms.items() if value is not None)])
 

@@ -111,7 +111,7 @@ def _late(player: Player) -> None:
 
 @_scenario("early")
 def _early(player: Player) -> None:
-    """Send an entry before its `place_from`, as a desk does while the market is closed."""
+    """Send an entry before its `place_from`, as a desk does while the market is closed or ahead of an auction."""
     wait_ns = MAX_CLOCK_SKEW_NS + EARLY_S * NS_PER_S
     order = player.order("buy", place_from=player.stage.now() + wait_ns)
     player.until(lambda: order.has_ended, wait_ns / NS_PER_S + player.settings.wait_s)

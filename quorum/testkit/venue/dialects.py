@@ -99,7 +99,8 @@ class OneMarket(Dialect):
     def submit(
         self, id: str, side: Any, size: str, limit: Any, trigger: Any, life: str, reduces: object, **more: Any
     ) -> Order:
-        lives: Row = {"ioc": "ioc"} | dict.fromkeys(("postonly", "post_only", "alo"), "post_only")
+        lives: Row = {"ioc": "ioc", "opg": "open", "cls": "close"}
+        lives |= dict.fromkeys(("postonly", "post_only", "alo"), "post_only")
         placement = Placement(
             id=id,
             instrument=self.m.instrument,
@@ -640,7 +641,8 @@ class Alpaca(OneMarket):
         )
         row |= dict(created_at=_iso(o.at), submitted_at=_iso(o.at), updated_at=_iso(o.updated_at))
         row |= dict(limit_price=o.placement.limit_price, stop_price=o.placement.trigger_price)
-        row |= dict(order_class="simple", time_in_force=o.placement.time_in_force, extended_hours=False)
+        life = {"open": "opg", "close": "cls"}.get(o.placement.time_in_force, o.placement.time_in_force)
+        row |= dict(order_class="simple", time_in_force=life, extended_hours=False)
         return row | dict(qty=o.placement.quantity, filled_qty=o.filled, status=o.status.replace("open", "new"))
 
     def fills(self, p: Row) -> list[Row]:

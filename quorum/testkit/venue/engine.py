@@ -1,7 +1,8 @@
 """One account trading against a quote that the caller moves. It shares no code with the executor or the backtester.
 
 An order waits for its `trigger_price`, if it has one, and then trades at the quote, up to its `limit_price` if it has
-one. A resting limit order fills at its own price once the opposite quote reaches it. Not thread-safe: hold `lock`.
+one. A resting limit order fills at its own price once the opposite quote reaches it. An order for the open or the
+close waits until the caller holds that auction. Not thread-safe: hold `lock`.
 """
 
 from __future__ import annotations
@@ -16,13 +17,23 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from quorum.schemas.events.execution import Side
+from quorum.schemas.events.execution import Auction, Side
 from quorum.schemas.venue import FundingReport, Holdings, Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import UNIT, ZERO, Account, Order, Status
 from quorum.testkit.venue.tape import Print
 
 Why = Literal[
-    "symbol", "lot", "tick", "notional", "duplicate", "would_trigger", "would_take", "funds", "reduce_only", "wash"
+    "symbol",
+    "lot",
+    "tick",
+    "notional",
+    "duplicate",
+    "would_trigger",
+    "would_take",
+    "funds",
+    "reduce_only",
+    "wash",
+    "cutoff",
 ]
 TAPE_LENGTH = 100_000
 
@@ -70,6 +81,8 @@ class Engine:
         """How far the venue's clock is ahead of `clock`."""
         self.hide_ns = 0
         """How long new orders and their trades are missing from queries."""
+        self.cut_off: Auction | None = None
+        """The auction that takes no more orders and no cancels."""
         self._depth: dict[str, Decimal | None] = {}
         self._by_id: dict[str, Order] = {}
         self._due: list[tuple[int, Callable[[], object]]] = []
@@ -108,6 +121,16 @@ class Engine:
         if limit is not None and (bid - limit) * self.position(instrument) <= 0:
             self.liquidate(instrument)
 
+    def hold_auction(self, instrument: str, auction: Auction, price: Decimal, depth: Decimal | None = None) -> None:
+        """Move the quote, fill up to `depth` of each of the auction's orders there, and cancel what is left of them."""
+        self.cut_off = None
+        self.set_price(instrument, price)
+        for order in list(self.resting.values()):
+            if (order.placement.instrument, order.placement.time_in_force) == (instrument, auction):
+                if self._crosses(order.placement):
+                    self._execute(order, order.left if depth is None else min(order.left, depth), price, is_maker=False)
+                self.end(order, "canceled", "auction")
+
     def submit(self, placements: Sequence[Placement], *, may_trigger: bool = False) -> list[Order]:
         """Accept one order or an OCO pair, and match it. `may_trigger` allows a passed stop. Raises RejectedError."""
         for placement in placements:
@@ -122,8 +145,8 @@ class Engine:
         return orders
 
     def cancel(self, order: Order) -> bool:
-        """Cancel an order and its OCO sibling. Return False if it had already ended."""
-        if order.status != "open":
+        """Cancel an order and its OCO sibling. Return False if it had already ended, or is past its cut-off."""
+        if order.status != "open" or order.placement.time_in_force == self.cut_off:
             return False
         self.end(order, "canceled")
         if order.sibling:
@@ -265,6 +288,8 @@ class Engine:
             or quantity % market.lot_size
         ):
             raise RejectedError("lot")
+        if placement.time_in_force == self.cut_off:
+            raise RejectedError("cutoff")
         prices = (placement.limit_price, placement.trigger_price)
         if any(price is not None and (price <= 0 or price % market.tick_size) for price in prices):
             raise RejectedError("tick")
@@ -346,6 +371,8 @@ class Engine:
 
     def _match(self, order: Order, *, is_maker: bool) -> None:
         placement = order.placement
+        if placement.is_for_auction:
+            return
         if order.awaits_trigger:
             if not self._triggers(placement):
                 return

@@ -16,7 +16,7 @@ from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import NamedTuple
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.events.execution import OrderType
+from quorum.schemas.events.execution import OrderType, TimeInForce
 from quorum.schemas.venue import Market, Placement, TradeReport
 from quorum.testkit.venue.account import Order
 from quorum.testkit.venue.engine import Engine, RejectedError, Why
@@ -30,7 +30,10 @@ OTHER_ACCOUNT = "DU7654321"
 """A second account of the login, with cash and a position in every contract. It cannot trade."""
 TYPES: dict[str, OrderType] = {"MKT": "market", "LMT": "limit", "STP": "stop", "MIT": "take_profit"}
 TYPE_NAMES = {ours: theirs for theirs, ours in TYPES.items()}
+ON_CLOSE = {"MOC": "MKT", "LOC": "LMT"}
+LIVES: dict[str, TimeInForce] = {"IOC": "ioc", "OPG": "open"}
 ERRORS: dict[Why, tuple[int, str]] = {
+    "cutoff": (201, "Order rejected - reason:Too late for the auction"),
     "symbol": (200, "No security definition has been found for the request"),
     "lot": (355, "Order size does not conform to market rule."),
     "tick": (110, "The price does not conform to the minimum price variation for this contract."),
@@ -162,7 +165,8 @@ class Gateway:
         con_id, *what, multiplier, exchange, currency, name, _class = self._contract(market.instrument)
         head = [10, fields[2], *what, exchange, currency, name, name, name, con_id, market.tick_size, multiplier]
         sizes = [market.min_quantity, market.lot_size, market.lot_size]
-        return [[*head, ",".join(TYPES), exchange, 1, *_empty(12), 0, *_empty(6), *sizes], [52, 1, fields[2]]]
+        listing = [exchange, 1, *_empty(2), "" if market.kind == "future" else "ARCA", *_empty(9)]
+        return [[*head, ",".join(TYPES), *listing, 0, *_empty(6), *sizes], [52, 1, fields[2]]]
 
     def _snapshot(self, _: int, fields: list[str]) -> list[Message]:
         request, quote = fields[2], self.engine.quotes[self._market(*fields[3:6]).instrument]
@@ -187,11 +191,11 @@ class Gateway:
             id=reference,
             instrument=self._market(*fields[2:5]).instrument,
             side=SIDES[action],
-            order_type=TYPES[kind],
+            order_type=TYPES[ON_CLOSE.get(kind, kind)],
             quantity=Decimal(quantity.removesuffix(".0")),
-            limit_price=Decimal(limit) if kind == "LMT" else None,
+            limit_price=Decimal(limit) if kind in ("LMT", "LOC") else None,
             trigger_price=Decimal(trigger) if kind in ("STP", "MIT") else None,
-            time_in_force="ioc" if tif == "IOC" else "gtc",
+            time_in_force="close" if kind in ON_CLOSE else LIVES.get(tif, "gtc"),
             send_by=0,
         )
         (order,) = self.engine.submit([placement], may_trigger=True)
@@ -220,10 +224,13 @@ class Gateway:
 
     def _terms(self, order: Order) -> Message:
         placement = order.placement
+        kind, tif = TYPE_NAMES[placement.order_type], placement.time_in_force.upper().replace("OPEN", "OPG")
+        if placement.time_in_force == "close":
+            kind, tif = "LOC" if placement.limit_price else "MOC", "DAY"
         return [
             *self._contract(placement.instrument),
-            *(placement.side.upper(), placement.quantity, TYPE_NAMES[placement.order_type]),
-            *(placement.limit_price or 0, placement.trigger_price or 0, placement.time_in_force.upper()),
+            *(placement.side.upper(), placement.quantity, kind),
+            *(placement.limit_price or 0, placement.trigger_price or 0, tif),
             *(self._origin(order).group, self.key, "", 0, placement.id),
         ]
 

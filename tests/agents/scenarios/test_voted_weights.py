@@ -197,3 +197,10 @@ def test_an_old_vote_buys_nothing_after_a_pause(failures: int, bought: int) -> N
 def test_no_setting_lets_a_minority_decide(consensus: dict[str, object]) -> None:
     with pytest.raises(BookError, match=f"consensus.{next(iter(consensus))}"):
         book_of(consensus=consensus)
+
+
+@pytest.mark.parametrize(("second", "traded"), [({}, []), ({BTC: 0.5}, ["buy 500 BTC"])])
+def test_only_a_majority_takes_back_a_weight_that_waits_for_the_close(second: Weights, traded: list[str]) -> None:
+    scene = scene_of(execution={"at": "close"})
+    assert orders(voted(scene, 1_422, {BTC: 0.5}, {BTC: 0.5}) + voted(scene, 1_423, {}, second, second)) == []
+    assert orders(scene.send(clock(1_424.5))) == traded

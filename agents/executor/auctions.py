@@ -1,0 +1,87 @@
+"""Decides which orders go into the venue's opening or closing auction, and when one leaves it again.
+
+From the cut-off until the auction, such an order cannot be canceled. So an order goes in only if nothing else is likely
+to need its place. Any other waits for its `place_from`, as at a venue without auctions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from quorum.agents.common.order import PROTECTIVE, SIGN
+from quorum.agents.executor.log import end, report
+from quorum.agents.executor.state import SEND_WITHIN_NS, Difference, InstrumentState, Order, Placed, State
+from quorum.agents.executor.tasks import Rank, Task
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.execution import OrderExpired
+
+CUTOFF_NS = {"open": 2 * NS_PER_MIN, "close": 10 * NS_PER_MIN}
+"""Time before an auction from which US exchanges take no orders and no cancels for it: 9:28 and 15:50 in New York."""
+EXIT_LEAD_NS = 2 * NS_PER_MIN
+"""Time before the cut-off at which exits are sent. Their stops rest until then."""
+OVERDUE_NS = 5 * NS_PER_MIN
+"""Time after its auction at which an order is canceled. The venue may have queued it for the next day's."""
+
+
+def _cutoff(order: Order) -> int:
+    request = order.request
+    return request.auction_at - CUTOFF_NS[request.auction] if request.auction else 0
+
+
+def is_due(state: State, inst: InstrumentState, order: Order) -> bool:
+    """Return whether an order may be sent now, to its auction or to the market."""
+    return order.request.place_from <= state.now or may_join(state, inst, order)
+
+
+def may_join(state: State, inst: InstrumentState, order: Order) -> bool:
+    """Return whether an order is to be sent to its auction now. Once the venue has judged it, it has had its try."""
+    request, left_ns = order.request, _cutoff(order) - state.now
+    if left_ns < 2 * SEND_WITHIN_NS or not (inst.market.has_auctions and state.account.auctions) or state.is_stopping:
+        return False
+    if order.skips_auction or order.placements > order.unplaced or 0 < request.expires_at <= request.auction_at:
+        return False
+    is_early = order.role == "exit" and left_ns > EXIT_LEAD_NS
+    return not (is_early or request.post_only or request.is_stop_entry or _is_in_the_way(inst, order))
+
+
+def _is_in_the_way(inst: InstrumentState, order: Order) -> bool:
+    """Return whether an order in the auction would hold up a stop, a target or the other half of a reversal."""
+    side, others = order.request.side, [each for each in inst.orders.values() if each is not order and each.is_wanted]
+    guards = [each for each in others if each.role in PROTECTIVE and each.lot not in inst.orders and inst.position]
+    if order.role == "entry":
+        return inst.position * SIGN[side] < 0 or (inst.market.is_one_sided and bool(guards))
+    is_reversal = any(each.role == "entry" and each.request.side == side for each in others)
+    leaves_some = order.left < inst.closable(side)
+    return is_reversal or any(each.is_triggered or (leaves_some and each.role == "stop") for each in guards)
+
+
+def is_binding(state: State, placed: Placed) -> bool:
+    """Return whether a placement can no longer be taken out of its auction."""
+    return placed.is_in_auction and _cutoff(placed.order) <= state.now < placed.order.request.auction_at
+
+
+def cancels(state: State, inst: InstrumentState) -> Iterator[Task]:
+    """Yield the cancels of auction orders that are in the way, or overdue."""
+    for placed in (each for each in inst.live.values() if each.is_in_auction):
+        if state.now >= placed.order.request.auction_at + OVERDUE_NS or _is_in_the_way(inst, placed.order):
+            yield Task(Rank.CANCEL, placed)
+
+
+def settle(state: State, inst: InstrumentState) -> None:
+    """End the orders that have missed the close, which a broker would queue overnight. Report cancels that are late."""
+    for order in [each for each in inst.orders.values() if each.request.auction]:
+        request, placements = order.request, inst.placed(order)
+        if request.auction == "close" and state.now >= request.auction_at and not placements:
+            end(state, order, OrderExpired)
+        elif not (order.is_wanted or order.is_reported_binding) and any(is_binding(state, p) for p in placements):
+            order.is_reported_binding = True
+            text = f"the {order.role} at the {request.auction} is past the venue's cut-off, and cannot be canceled"
+            advice = "Expect it to fill. Keep the book and its executor running, so that they follow it up."
+            report(state, Difference("order", request.instrument, text, advice, halts=False))
+
+
+def report_refusal(state: State, order: Order, reason: str) -> None:
+    """Alert that an order will trade at the market instead."""
+    text = f"the venue has refused an {order.role} at the {order.request.auction}: {reason}"
+    advice = "It is sent as an ordinary order at that time. If the account has no auctions, set its `auctions: false`."
+    report(state, Difference("market", order.request.instrument, text, advice, halts=False))

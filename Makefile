@@ -74,7 +74,7 @@ format: .venv/.ready ## Format the code and apply ruff's automatic fixes
 	@.venv/bin/ruff format --quiet .
 
 .PHONY: bench
-bench: .venv/.ready .venv-peers/.ready ## Time whole commands beside other engines; fails if a ratio has become worse
+bench: .venv/.ready .venv-peers/.ready .venv-crosscheck/.ready ## Time whole commands beside other engines; fails if a ratio has become worse
 	@$(PY) -m benchmarks.speed
 
 .PHONY: ports

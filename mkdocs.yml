@@ -37,7 +37,7 @@ nav:
           - explaining.md
           - experiments.md
           - python.md
-      - frames.md
+          - frames.md
           - machine-learning.md
       - Data:
           - data.md

@@ -38,6 +38,8 @@ from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 
 RECORDED = HERE / "recorded.json"
+WITH_PANDAS = HERE.parent / ".venv-crosscheck/bin/python"
+"""It has both Quorum and backtesting.py."""
 WORSE = 4 / 3
 MOST = {"daily": 0.8, "minutes": 1.3, "brackets": 1.5, "quiet": 0.5, "ten": 1.5, "sweep_levels": 1.2}
 """The most time that a case may take, over that of backtesting.py."""
@@ -111,6 +113,15 @@ class Cases:
         ours = min(self._replay(self._edited(self._days, DAILY)) for _ in range(SHORT_RUNS))
         theirs_s = min(self._peer("backtesting", self._days) for _ in range(SHORT_RUNS))
         return Timed(ours, theirs_s, self._beside(self._days))
+
+    def notebook(self) -> Timed:
+        """Follow new signals over twenty years of SPY in a process that has done so before. The median counts."""
+        days = (REAL_DATA / "lean/equity/usa/daily/spy.zip").absolute()
+        calls = np.loadtxt(measured(WITH_PANDAS, HERE / "peers/notebook.py", days, self._folder).printed)
+        for _, fills, equity, _, entries, their_equity in calls:
+            check_same("backtesting", f"{entries} {their_equity}", fills, equity)
+        ours_s, _, _, theirs_s, _, _ = np.median(calls, axis=0).tolist()
+        return Timed(Used(ours_s), theirs_s)
 
     def minutes(self) -> Timed:
         """Replay bitcoin's minutes of 2018."""
@@ -282,6 +293,7 @@ class Cases:
 
 ROWS: dict[Callable[[Cases], Timed], tuple[str, str]] = {
     Cases.daily: ("five years of daily bars", "backtesting.py"),
+    Cases.notebook: ("20 years of days, in a running notebook", "backtesting.py"),
     Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py"),
     Cases.brackets: ("the same with stop and take-profit", "backtesting.py"),
     Cases.quiet: ("the same year, 153 trades", "backtesting.py"),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from itertools import chain
 from typing import Annotated, Literal, get_args
 
@@ -15,6 +16,11 @@ Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
 WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 Sessions = Annotated[tuple[str, ...], Meta(min_length=1, max_length=24)]
 _TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
+
+
+@lru_cache(16_384)  # a sweep checks the same holidays for each of its books
+def _is_date(text: str) -> bool:
+    return bool(re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", text)) and unix_time(text) is not None
 
 
 class Week(Section, frozen=True, kw_only=True):
@@ -46,7 +52,7 @@ class TradingHours(Week, frozen=True, kw_only=True):
         """Refuse a zone, a date or a time that the calendar could not read."""
         zone_of(self.zone)
         for date in (*self.holidays, *self.early_closes, *self.special_days, *self.before, *self.utc_offsets):
-            if not re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", date) or unix_time(date) is None:
+            if not _is_date(date):
                 raise ValueError(f"there is no date {date[:20]!r}; write it like 2024-12-25")
         for session in chain(*(week.sessions for week in (self, *self.before.values())), *self.special_days.values()):
             if not re.fullmatch(f"{_TIME}-({_TIME}|24:00)", session):

@@ -134,3 +134,11 @@ def test_a_series_that_just_misses_a_rebalance_is_named(
     is_named = any("just missed a rebalance, first that of 2024-03-08" in each for each in run.caveats)
     assert (is_named, len(run.fills)) == ((True, 0) if hour == 22 else (False, 1))
     assert quorum("audit", "run").code == 0
+
+
+@pytest.mark.slow
+def test_invented_weekdays_belong_to_no_exchange(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    bars = {"date": np.busday_offset("2020-01-01", np.arange(300)), "close": np.linspace(50, 60, 300)}
+    book = api.replay(bars=bars, signal=[1] * 300).book
+    assert (book.currency, book.instruments[0].calendar) == ("USD", "")

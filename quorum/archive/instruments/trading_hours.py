@@ -84,6 +84,10 @@ def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
     """Return the exchange whose trading days differ least from the sample's, if by less than a day in a hundred."""
     if len(sample.days) < TELLING_DAYS or sample.interval_ns > NS_PER_DAY:
         return ""
+    if np.busday_count(*(sample.days[[0, -1]] + [0, 1]).astype("datetime64[D]")) == np.sum(
+        weekday_of(sample.days) < SATURDAY
+    ):
+        return ""  # it has no holidays, as invented or filled prices do
     best, fewest = "", len(sample.days) / 100
     for exchange in filter(calendar_at, exchanges):
         if (differing := _differing_days(exchange, sample.days)) < fewest:

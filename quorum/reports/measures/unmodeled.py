@@ -134,6 +134,7 @@ _CONSEQUENCES = {
         "the bars have only a close, so orders filled at the next close instead of the next open, and stops and limits"
         " saw no price in between"
     ),
+    "same closes": "the bars have only a close, so stops and limits saw no price in between",
     "dividends": (
         "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
         " the corporate actions"
@@ -280,7 +281,8 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
         if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
             yield kind, _days(times)
     if market.holdings.since and ("only closes" in market.noted or market.noted.get("some closes")):
-        yield "closes", "" if "only closes" in market.noted else _days(market.noted["some closes"])
+        kind = "same closes" if market.book.execution.at == "same_close" else "closes"
+        yield kind, "" if "only closes" in market.noted else _days(market.noted["some closes"])
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
     for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "ex-rights", "assumed", "unapplied"):

@@ -14,6 +14,9 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 
+NOISE = 1e-12
+"""A smaller weight is what arithmetic or an optimizer has left of 0."""
+
 
 class Timeline:
     """The distinct labels of the bars, in order. A step is a place among them. All methods raise BookError."""
@@ -55,7 +58,7 @@ class Timeline:
             raise BookError(f"{name} needs a column for each instrument, named like {self.names.symbols[0]}")
         values, last = self._table(found, name)
         has_row = ~np.isnan(values).all(axis=1, keepdims=True)
-        values = np.where(has_row, np.nan_to_num(values), np.nan)
+        values = np.where(has_row, np.where(np.abs(values) > NOISE, values, 0.0), np.nan)
         seen = np.cumsum(self._closes > 0, axis=0)
         is_unlisted = (self._closes == 0) & ((seen == 0) | (seen == seen[-1]))
         for step, place in np.argwhere(is_unlisted & (np.abs(values) > 0))[:1]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import cached_property
@@ -86,7 +87,14 @@ class ImportedBars:
             try:
                 (report,), (batch,) = import_files([path], root, settings), read_batches(path, root, settings)
             except ArchiveError as error:
-                raise ArchiveError(str(error).replace(str(path), "bars")) from None
+                problem = (
+                    str(error)
+                    .replace(str(path), "bars")
+                    .replace("name it with --map ts=COLUMN", "give it an index of times")
+                )
+                raise ArchiveError(
+                    re.sub(r"name [\w ]+ --map (\w+)=COLUMN", r"call one column `\1`", problem)
+                ) from None
             self.losses = [f"{x.rows:,} bars were dropped: {why} ({x.example})" for why, x in report.losses.items()]
             if not report.rows_kept:
                 raise ArchiveError("; ".join(["bars has no valid row", *self.losses]))

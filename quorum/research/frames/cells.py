@@ -12,7 +12,7 @@ import pyarrow as pa
 
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Ints
 from quorum.archive.column_checks import Mask
-from quorum.research.frames.tables import Labels, fields_of, is_pandas, table_of
+from quorum.research.frames.tables import Labels, array_of, fields_of, is_pandas, table_of
 from quorum.schemas.base import base_of
 from quorum.schemas.errors import BookError
 
@@ -98,6 +98,8 @@ class Reader(NamedTuple):
             yield Cells(self.labels, self.places, _numbers(given, name))
         elif is_pandas(given) or isinstance(given, Mapping) or hasattr(type(given), "columns"):
             yield from self._of_frame(given, name, symbol)
+        elif (symbol and np.isscalar(given)) or getattr(given, "ndim", 1) > 1:
+            raise BookError(f"{name} has no times; pass a frame with a row for each time and a column for each symbol")
         else:
             values = _numbers(given, name)
             yield Cells(*self._of_rows(given, name, symbol), values)
@@ -162,8 +164,8 @@ def _labels(column: pa.ChunkedArray, name: str) -> Labels:
 def _numbers(given: Any, name: str) -> Floats:
     try:
         is_arrow = hasattr(given, "__arrow_c_stream__") and not is_pandas(given)
-        column = pa.chunked_array(given if is_arrow else [pa.array(given, from_pandas=True)])
+        column = pa.chunked_array(given if is_arrow else [array_of(given)])
         values: Floats = column.cast(pa.float64(), safe=False).to_numpy()
-    except (TypeError, pa.ArrowException):
+    except (TypeError, ValueError, pa.ArrowException):
         raise BookError(f"{name} must be a column of numbers, or the name of one in bars") from None
     return values

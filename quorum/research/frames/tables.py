@@ -75,7 +75,7 @@ def table_of(frame: Any, name: str) -> pa.Table:
 def _of_pandas(frame: Any) -> pa.Table:
     """Convert a frame. An unnamed level of its index is the time or, beside that, the symbol."""
     frame = frame.to_frame("value") if frame.ndim == 1 else frame
-    names, columns = [*map(str, frame.columns)], [pa.array(column) for _, column in frame.items()]
+    names, columns = [*map(str, frame.columns)], [array_of(column) for _, column in frame.items()]
     for level in map(frame.index.get_level_values, range(frame.index.nlevels)):
         is_period = hasattr(level, "end_time")  # a month's value is known on its last day
         column = pa.array(level.end_time.normalize() if is_period else level)
@@ -84,6 +84,14 @@ def _of_pandas(frame: Any) -> pa.Table:
             if (name := str(level.name or ("date" if is_time else "symbol"))) not in names:
                 names, columns = [name, *names], [column, *columns]
     return pa.table(columns, names)
+
+
+def array_of(column: Any) -> pa.Array:
+    """Return a sequence as an array. `shift().fillna(0)` leaves numbers among booleans, which then all are numbers."""
+    try:
+        return pa.array(column, from_pandas=True)
+    except (pa.ArrowInvalid, pa.ArrowTypeError):
+        return pa.array(np.asarray(column, np.float64))
 
 
 def _plain_column(column: pa.ChunkedArray) -> pa.ChunkedArray:
@@ -137,7 +145,9 @@ def _by_symbol(bars: Any) -> Mapping[object, Any]:
         is_named = isinstance(bars.name, str) and (bars.name.isupper() or plain(bars.name) not in KNOWN)
         return {bars.name: bars} if is_named and bars.index.nlevels == 1 else {}
     if (columns := bars.columns).nlevels == 1:
-        return {}
+        names = set(map(str, columns))
+        are_symbols = all(len(each) == 1 for each in names) and names >= set("abc") and not names >= set("ohlc")
+        return dict(bars.items()) if are_symbols else {}  # an import would take `c` for the close
     levels = [n for n in range(columns.nlevels) if not any(plain(str(each)) in _CLOSES for each in columns.unique(n))]
     if len(levels) != 1:
         raise BookError("bars: two levels of columns must be the symbols, and fields with a `Close`, as in yfinance")

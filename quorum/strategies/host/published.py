@@ -51,7 +51,8 @@ class Published:
     def read_archive(self, now: int) -> None:
         """Take the numbers of an archive's series that were observed by now."""
         for name, row in self._rows_read.items():
-            if (rows := self._desk.series.get(name)) is not None:
+            rows = self._desk.series.get(name)
+            if rows and row < len(rows.value) and rows.observed_at.item(row) <= now:
                 self._rows_read[name] = end = int(rows.observed_at.searchsorted(now, "right"))
                 for i in range(row, end):
                     self.publish(name, rows.instrument.item(i), rows.occurred_at.item(i), rows.value.item(i))

@@ -40,6 +40,7 @@ from tests.simulation.hostile import (
     styled_scenario_of,
     with_exits,
     with_memory,
+    without_limits,
 )
 from tests.simulation.ladders import false_alarms, floods, with_ladders
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
@@ -108,6 +109,7 @@ def check_seed(
     actions: bool = False,
     calendar: bool = False,
     memory: bool = False,
+    unlimited: bool = False,
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     if styles or breakers:
@@ -124,6 +126,7 @@ def check_seed(
     scenario = with_portfolio(scenario) if portfolios else scenario
     scenario = with_voted_weights(scenario) if voted else scenario
     scenario = with_memory(scenario) if memory and not scenario.book.has_portfolio else scenario
+    scenario = without_limits(scenario) if unlimited else scenario
     try:
         if edits:
             simulated = run_with_changes(seed, every=4)
@@ -149,7 +152,7 @@ def mixed_options(seed: int) -> dict[str, bool]:
     if random.random() < EDITED_SHARE:
         return {"edits": True}
     strategy = random.choice(("", "", "", "", "ladders", "ladders", "portfolios", "voted"))
-    options = ("styles", "breakers", "exits", "actions", "calendar", "checks", "money", "memory")
+    options = ("styles", "breakers", "exits", "actions", "calendar", "checks", "money", "memory", "unlimited")
     return dict.fromkeys(filter(None, (strategy, *(name for name in options if random.random() < OPTION_SHARE))), True)
 
 
@@ -184,6 +187,7 @@ def main() -> None:
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
     parser.add_argument("--money", action="store_true", help="add currencies, every cost, and prices below zero")
     parser.add_argument("--memory", action="store_true", help="judge entries by similar trades")
+    parser.add_argument("--unlimited", action="store_true", help="state no size, and no limit on position or exposure")
     parser.add_argument("--mixed", action="store_true", help="let each seed draw its own set of these options")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()

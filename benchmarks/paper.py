@@ -36,6 +36,7 @@ import numpy as np
 import orjson
 
 from benchmarks.live_load import FLIP_HZ, FLIPS, answered_bars, book_file, flip, tick
+from benchmarks.pinned import pinned
 from quorum.cli.main import run
 from quorum.replay.audit.run import audit
 from quorum.replay.synthetic.stories import headline
@@ -96,6 +97,11 @@ def wait_for(what: str, is_done: Callable[[], object]) -> None:
         if time.monotonic() > until:
             raise TimeoutError(what)
         time.sleep(0.05)
+
+
+def written_book(path: Path, **settings: object) -> str:
+    """Write a book with the pinned settings, and return the path."""
+    return written(path, **pinned(settings))
 
 
 def written(path: Path, **settings: object) -> str:
@@ -196,7 +202,7 @@ def busy_book(folder: Path, url: str, *, is_real: bool) -> list[str]:
     """Return the arguments for a book that trades every few seconds, with stops and targets."""
     limits = ("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss")
     rules = {"lot_size": "0.00001", "tick_size": "0.01", "min_notional": 5, "shortable": not is_real}
-    book = written(
+    book = written_book(
         folder / "book.yaml",
         name=NAME,
         currency="USDT",
@@ -464,7 +470,7 @@ def play_week(log: EmbeddedLog) -> list[float]:
 def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
     """Play the past week to a book with three voters. Then time restarts after SIGKILL, on the real clock."""
     voters = {kind: {"kind": kind} for kind in ("vader", "textblob", "trend")}
-    book = written(
+    book = written_book(
         folder / "book.yaml",
         name=NAME,
         currency="USDT",

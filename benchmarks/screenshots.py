@@ -25,7 +25,7 @@ FOLDER = Path(__file__).parents[1] / "docs/img/ui"
 
 def demo_run(out: Path, *options: str) -> Path:
     """Run `quorum demo` on one-minute bars, and return the folder of its run."""
-    command = [*QUORUM, "demo", "--bar-min", "1", "--out", str(out), *options]
+    command = [*QUORUM, "demo", "--no-flash-crash", "--bar-min", "1", "--out", str(out), *options]
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - our own command
     return out / "run"
 

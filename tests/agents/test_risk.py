@@ -268,6 +268,16 @@ def test_exits_stops_and_targets_do_not_count_towards_the_daily_limit() -> None:
 # Changed limits
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "quantity"),
+    [("max_position_pct", 7.0, 70), ("max_exposure_pct", 8.0, 80), ("order_pct", 5.0, 50), ("order_pct", 101.0, 1000)],
+)
+def test_an_operator_can_only_tighten_a_book_without_limits(name: str, value: float, quantity: int) -> None:
+    scene = risk_scene(order_pct=None, max_position_pct=None, max_exposure_pct=None)
+    assert bool(only(AlertRaised, scene.send(rules(1, **{name: value}))).refuses) == (value > 100)
+    assert only(TradeApproved, scene.send(wants(1, "long"))).quantity == quantity
+
+
 def test_changed_limits_apply_at_once_and_survive_a_restart() -> None:
     scene = risk_scene()
     alert = only(AlertRaised, scene.send(rules(1, order_pct=5.0, max_orders_per_day=3.0, confirm_within_s=30.0)))

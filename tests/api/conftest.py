@@ -16,7 +16,7 @@ from tests.cli.commands import quorum
 def run(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The folder of a week of the demo. Tests must not change it."""
     out = tmp_path_factory.mktemp("served") / "demo"
-    result = quorum("demo", "--days=7", "--bar-min=1", "--fake-news", f"--out={out}")
+    result = quorum("demo", "--days=7", "--bar-min=1", "--fake-news", "--no-flash-crash", f"--out={out}")
     assert result.code == 0, result
     return out / "run"
 

@@ -30,6 +30,7 @@ def test_the_commands_that_the_demo_suggests_have_something_to_say(tmp_path: Pat
     assert result.exit_code == 0, result.output
     assert (tmp_path / "run" / "report.html").read_text("utf-8").startswith("<!")
     assert load_book(tmp_path / "book.yaml").instruments[0].id.endswith("@synthetic")
+    assert "Breakers that tripped: flash_move 2." in result.stdout
     explain, what_if, serve = (shlex.split(line, comments=True)[1:] for line in result.stdout.splitlines()[-3:])
     assert serve == ["serve", str(tmp_path / "run")]
     assert CliRunner().invoke(app, what_if).exit_code == 0
@@ -44,7 +45,7 @@ def test_the_demo_shows_its_flash_crash_and_fake_news(tmp_path: Path) -> None:
         log = b"".join(path.read_bytes() for path in (tmp_path / "run" / "log").glob("*.jsonl"))
         return log.count(b'"rule":"flash_move"'), log.count(b'"reason":"no_price_move"')
 
-    (calm_trips, calm_flags), (trips, flags) = defences(), defences("--flash-crash", "--fake-news")
+    (calm_trips, calm_flags), (trips, flags) = defences("--no-flash-crash"), defences("--fake-news")
     assert calm_trips == 0 < trips
     assert flags > calm_flags + 10
 

@@ -207,7 +207,7 @@ def test_the_starter_has_at_most_30_lines_and_the_full_book_is_the_same(mode: st
         VALIDATOR.validate(parse_yaml(text))
 
 
-@pytest.mark.parametrize("count", [1, 2, 12])
+@pytest.mark.parametrize("count", [1, 2, 18])
 @pytest.mark.parametrize("options", [(), ("--rule", "ema_trend"), ("--rule", "ema_trend", "--mode", "advisory")])
 def test_the_starter_has_at_most_30_lines_for_any_archive(count: int, options: tuple[str, ...], tmp_path: Path) -> None:
     names = [f"S{n:02}/USD@x" for n in range(count)]
@@ -220,7 +220,7 @@ def test_the_starter_has_at_most_30_lines_for_any_archive(count: int, options: t
         max(len(line) for path in written for line in Path(path).read_text().splitlines() if str(folder) not in line)
         < 140
     )
-    assert len(written) == (2 if count == 12 else 1)
+    assert len(written) == (2 if count == 18 else 1)
     assert [each.id for each in load_book(short).instruments] == names
     assert load_book(short) == load_book(full)
     assert load_book(short, ["instruments.0.shortable=true"]).instruments[0].shortable
@@ -237,7 +237,9 @@ def test_rejects_an_instruments_file_without_a_list(listed: str | None, tmp_path
 
 @pytest.mark.parametrize(("instrument", "is_spot"), [("BTC/USDT@x", True), ("BTC/USDT:USDT@x", False)])
 def test_a_book_for_a_rule_says_if_it_drops_shorts(instrument: str, is_spot: bool, tmp_path: Path) -> None:
-    result = quorum("new", tmp_path / "b.yaml", "--archive", "", "--instrument", instrument, "--rule", "ema_trend")
+    command = "new", tmp_path / "b.yaml", "--archive", "", "--instrument", instrument, "--rule", "ema_trend"
+    assert (quorum(*command).err, load_book(tmp_path / "b.yaml").instruments[0].shortable) == ("", True)
+    result = quorum(*command, "--mode=advisory", "--force")
     assert (result.code, "shortable: true" in result.err) == (0, is_spot)
 
 

@@ -50,7 +50,8 @@ instruments: [{{id: {BTC}}}]
 analysts: {{models: []}}
 features: {{bar_s: 1}}
 strategy: {{rule: refits.py, mode: advisory}}
-venue: {{latency_ms: 5}}
+risk: {{order_pct: 10}}
+venue: {{latency_ms: 5, max_volume_pct: 10}}
 """
 
 

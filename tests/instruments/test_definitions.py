@@ -239,7 +239,7 @@ def test_an_index_without_volume_leaves_a_stock_its_volume_limit(user: User) -> 
     user.imports({"ABC.csv": bars(JUNE), "INDEX.csv": bars(JUNE, volume=0)})
     book = user.new()
     assert [each.volume for each in book.instruments] == ["units", "none"]
-    assert book.venue.max_volume_pct
+    assert [each.has_volume for each in book.instruments] == [True, False]
 
 
 @pytest.mark.parametrize(("ticker", "limits"), [("600999.SH", (5, 10)), ("688001.SS", (20,)), ("513100.SS", ())])
@@ -302,7 +302,7 @@ def test_a_book_needs_its_definitions_unless_it_is_written_in_full(
     (user.archive / KEY).unlink()
     assert quorum("audit", user.folder / "run", "--code", user.folder / "rule.py").code == 0
     shutil.rmtree(user.archive)
-    assert (load_live_book(kept, ()), capsys.readouterr().err) == (full, "")
+    assert (load_live_book(kept, ()), "no definition" in capsys.readouterr().err) == (full, False)
     load_live_book(user.book, ())
     assert "no definition" in capsys.readouterr().err
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import yaml
 
+from benchmarks.pinned import pinned
 from quorum.runtime.command_envelope import envelope
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book, settings_of
@@ -48,7 +49,7 @@ class VenueSession(Session):
             {"id": market.instrument, "tick_size": str(market.tick_size), "shortable": False} for market in markets
         ]
         self.path = folder / "real.yaml"
-        self.path.write_text(yaml.safe_dump(REAL_BOOK | {"instruments": instruments}))
+        self.path.write_text(yaml.safe_dump(pinned(REAL_BOOK | {"instruments": instruments})))
         self.books, self.book = [self.path], load_book(self.path)
         self.engine = Engine(markets, {"USDT": self.book.cash})
         for market in markets:

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from benchmarks.pinned import pinned
 from quorum.archive.reader.archive import open_archive
 from quorum.reports.measures.caveats import cautions
 from quorum.schemas.book.parse import parse_book
@@ -20,7 +21,7 @@ def cautions_of(root: Path, *, texts: bool = False, has_record: bool = False, **
     """Return the warnings for a book of three voters, two of them text readers, on 90 minutes of bars."""
     archive(root, bars=[bar(minute=minute) for minute in range(90)], **({"tweets": [tweet("a")]} if texts else {}))
     plain = {"name": "b", "instruments": [{"id": BTC}], "models": VOTERS, "analysts": {"models": list(VOTERS)}}
-    book = parse_book(plain | sections)
+    book = parse_book(pinned(plain | sections))
     return list(cautions(book, open_archive(root, book), has_record=has_record))
 
 

@@ -1,4 +1,4 @@
-"""A book's file: its JSON Schema agrees with the reader, and the recommended defaults follow the bar length."""
+"""A book's file: its JSON Schema agrees with the reader, and the defaults follow the bar length."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from jsonschema import Draft7Validator
 
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strict_yaml import parse_yaml, read_yaml
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, sections, settings_in
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -61,7 +62,7 @@ def test_schema_and_reader_accept_what_people_write(text: str) -> None:
         "csah: 1000",
         "cash: lots",
         "name: My Book",
-        "defaults: recomended",
+        "defaults: recommended",
         "instruments: []",
         "instruments: [{id: A@x, lotsize: 1}]",
         "risk: {order_pc: 5}",
@@ -70,7 +71,7 @@ def test_schema_and_reader_accept_what_people_write(text: str) -> None:
         "models: {a: {kind: trend, latency: 1}}",
         "models: {a: {}}",
         "breakers: {actions: {drawdwn: close}}",
-        "{defaults: recommended, features: {bar_s: long}}",
+        "{features: {bar_s: long}}",
     ],
 )
 def test_schema_and_reader_refuse_mistakes(text: str) -> None:
@@ -79,10 +80,9 @@ def test_schema_and_reader_refuse_mistakes(text: str) -> None:
     assert not VALIDATOR.is_valid(book(text))
 
 
-def test_recommended_defaults_follow_the_bars_and_yield_to_the_book() -> None:
+def test_defaults_follow_the_bars_and_yield_to_the_book() -> None:
     daily = "features: {bar_s: 86400}\nmodels: {a: {kind: trend}}\nanalysts: {models: [a]}\nconsensus: {agree: 1}\n"
-    plain = parse_book(book(daily))
-    chosen = parse_book(book(daily + "defaults: recommended\nbreakers: {max_drawdown_pct: null}"))
-    assert (plain.analysts.every_min, plain.models["a"].latency_ms, plain.breakers.max_losing_streak) == (15, 200, None)
-    assert (chosen.analysts.every_min, chosen.models["a"].latency_ms, chosen.breakers.max_losing_streak) == (1440, 0, 8)
-    assert chosen.breakers.max_drawdown_pct is None
+    found = parse_book(book(daily + "mark_every_min: 5"))
+    assert (found.analysts.every_min, found.models["a"].latency_ms, found.risk.max_price_age_s) == (1440, 0, 172_800)
+    assert found.mark_every_min == 5
+    assert not found.breakers.uses(BREAKERS)

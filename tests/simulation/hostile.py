@@ -216,6 +216,14 @@ def _instrument(random: Random, name: str) -> tuple[dict[str, Any], float]:
     return section, price
 
 
+def without_limits(scenario: Scenario) -> Scenario:
+    """Return a scenario whose book states no size and no limit on it, until an operator imposes one."""
+    book = scenario.book
+    risk = replace(book.risk, order_pct=None, max_position_pct=None, max_exposure_pct=None, may_rise_to={})
+    instruments = tuple(replace(each, min_notional=Decimal(0)) for each in book.instruments)
+    return scenario._replace(book=replace(book, risk=risk, instruments=instruments))
+
+
 def _maybe(random: Random, chance: float, *values: Any) -> Any:
     return random.choice(values) if random.random() < chance else None
 

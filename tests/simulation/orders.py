@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from decimal import Decimal
 
-from quorum.agents.common.money import FINEST_TICK
+from quorum.agents.common.money import FINEST_TICK, UNLIMITED
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
@@ -32,7 +32,7 @@ class Decision:
 
     def most(self, limit: str) -> Decimal:
         """Return the amount of money for a limit in percent of equity."""
-        return self.equity * (self.limits[limit] or ZERO) / 100
+        return UNLIMITED if (pct := self.limits[limit]) is None else self.equity * pct / 100
 
 
 @dataclass

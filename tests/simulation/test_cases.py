@@ -124,4 +124,4 @@ SEEDS = {
 
 @pytest.mark.parametrize("seed", SEEDS.values(), ids=list(SEEDS))
 def test_a_rare_hostile_market_keeps_all_promises(seed: int) -> None:
-    assert check_seed(seed, **mixed_options(seed))[1] == []
+    assert check_seed(seed, **mixed_options(seed) | {"unlimited": False})[1] == []

@@ -18,6 +18,7 @@ import pytest
 import yaml
 from confluent_kafka import Consumer, TopicPartition
 
+from benchmarks.pinned import pinned
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.replay.audit.run import audit
@@ -197,7 +198,7 @@ def open_positions(session: Upgrade) -> None:
     """Trade until every book holds a position, and stop with a vote, a confirmation and a price still pending."""
     session.state.mkdir()
     for name, settings in BOOKS.items():
-        (session.state / f"{name}.yaml").write_text(yaml.safe_dump({"name": name, **settings}))
+        (session.state / f"{name}.yaml").write_text(yaml.safe_dump(pinned({"name": name, **settings})))
     live, executor = session.start_all()
     session.move({ETH: 200, SOL: 50, SPOT.instrument: float(PRICE)}, *({BTC: x} for x in (97, 98, 99, 100)))
     session.trade("long")

@@ -82,6 +82,8 @@ def _print_summary(summary: Summary | Unlogged) -> None:
         emphasize("Partial: the run was interrupted.")
     for sentence in filter(None, (summary.decided_by, *summary.notes)):
         say(sentence)
+    if not isinstance(summary, Unlogged) and (trips := summary.risk.breakers):
+        say(f"Breakers that tripped: {', '.join(f'{rule} {count:,}' for rule, count in trips.items())}.")
     covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
     now, earlier = sum(each.cost_usd for each in covered), sum(each.recorded_cost_usd for each in covered)
     if now or earlier:

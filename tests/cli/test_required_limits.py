@@ -1,0 +1,46 @@
+"""Real money does not start until its book states a size and limits."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from quorum.cli.live.book_files import load_live_book
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.book.required_limits import unstated_limits
+from quorum.storage.book.fitting import Fitted
+from quorum.storage.book.starter import book_yaml
+from tests.cli.commands import quorum
+from tests.streams.accounts import LIMITS
+
+PAPER: dict[str, Any] = {"name": "b", "instruments": [{"id": "A/USD@x"}]}
+REAL = PAPER | {"accounts": {"x": {"kind": "own", **LIMITS}}}
+
+
+@pytest.mark.parametrize("command", ["paper", "live", "books apply"])
+def test_the_refusal_prints_a_block_that_keeps_what_is_stated_and_is_accepted(command: str, tmp_path: Path) -> None:
+    path = tmp_path / "b.yaml"
+    path.write_text(yaml.safe_dump(REAL | {"risk": {"order_pct": 80, "max_orders_per_day": None}}))
+    refused = quorum(*command.split(), path)
+    assert refused.code
+    assert "must state risk.max_position_pct, risk.max_exposure_pct, breakers.max_drawdown_pct" in refused.err
+    path.write_text(yaml.safe_dump(REAL) + refused.out)
+    risk = load_live_book(path, ()).risk
+    assert (risk.order_pct, risk.max_position_pct, risk.max_exposure_pct, risk.max_orders_per_day) == (80, 80, 80, None)
+
+
+@pytest.mark.parametrize("accounts", [{}, {"x": {"exchange": "okx", "testnet": True, **LIMITS}}])
+def test_play_money_only_warns(accounts: object, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (path := tmp_path / "b.yaml").write_text(yaml.safe_dump(PAPER | {"accounts": accounts}))
+    load_live_book(path, ())
+    assert "does not state risk.order_pct" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("full", [False, True])
+@pytest.mark.parametrize(("rule", "missing"), [("", 0), ("ema_cross", 9)])
+def test_a_starter_states_the_limits_only_if_it_has_voters(rule: str, missing: int, full: bool) -> None:
+    written = yaml.safe_load(book_yaml("b", Fitted(({"id": "A@x"},)), "", "", file="b.yaml", rule=rule, full=full))
+    assert len(unstated_limits(written, parse_book(written))) == missing

@@ -113,7 +113,7 @@ def test_tables_equal_the_files_at_any_decimal_precision_and_reading_writes_noth
         assert len(table) > 1
         options = csv.ConvertOptions(column_types=table.schema)
         assert pa.table(table) == csv.read_csv(run.folder / name, convert_options=options)
-    assert opened.equity.to_arrow() == pq.read_table(run.folder / "equity.parquet").cast(opened.equity.schema)
+    assert opened.marks.to_arrow() == pq.read_table(run.folder / "equity.parquet").cast(opened.marks.schema)
     assert list(copy.glob("*.csv")) == []
 
 
@@ -130,7 +130,7 @@ def test_orders_and_trades_agree_with_the_metrics(run: quorum.Run) -> None:
 
 def test_a_log_of_decisions_gives_the_same_tables(run: quorum.Run) -> None:
     less = quorum.replay(BTC, log="decisions", verdicts=run, **SHORT)
-    for name in ("trades", "orders", "equity", "metrics"):
+    for name in ("trades", "orders", "equity", "positions", "metrics"):
         assert getattr(less, name).to_arrow() == getattr(run, name).to_arrow()
 
 

@@ -75,7 +75,9 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     ends_open: bool = False
     """Whether a position was open at the end."""
     days: tuple[int, ...] = ()
-    """Days since 1970, to the end of the data even if trading stopped before."""
+    """Trading days since 1970, to the end of the data even if trading stopped before."""
+    utc_days: tuple[int, ...] = ()
+    """The day in UTC on which each of them ends, by which experiments cut their windows; empty if it is the same."""
     returns: tuple[float, ...] = ()
     """The book's return on each of the days, as a fraction."""
     market: tuple[float, ...] = ()

@@ -78,7 +78,11 @@ def _market(runner: Runner, ranking: Sequence[Score], book: str) -> dict[int, fl
     A window's own buy and hold would pay a fee, and miss the move before its first close, at every window.
     """
     whole = runner.as_written(next(one.candidate for one in ranking if one.candidate.book == book))
-    return {at: change for one in whole for at, change in zip(one.days, one.market, strict=True)}
+    growth: dict[int, float] = {}
+    for one in whole:
+        for at, change in zip(one.utc_days or one.days, one.market, strict=True):
+            growth[at] = growth.get(at, 1.0) * (1 + change)
+    return {at: each - 1 for at, each in growth.items()}
 
 
 def _against(market: dict[int, float], test: Outcome, window: Window) -> Outcome:
@@ -90,7 +94,7 @@ def _against(market: dict[int, float], test: Outcome, window: Window) -> Outcome
         return failure("all runs of its book over the whole period failed")
     growth, (first, last) = [1.0] * len(test.days), window.days
     for at in range(first, last + 1) if test.days else ():
-        growth[max(bisect_right(test.days, at) - 1, 0)] *= 1 + market.get(at, 0.0)
+        growth[max(bisect_right(test.utc_days or test.days, at) - 1, 0)] *= 1 + market.get(at, 0.0)
     return replace(test, market=tuple(each - 1 for each in growth))
 
 

@@ -44,7 +44,7 @@ from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.research.experiments.plain_books import is_plain
 from quorum.runtime.garbage_collection import gc_paused
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.parse import Scalar, parse_book, with_values
@@ -273,6 +273,7 @@ class SharedData:
         book, watch, (prices, days) = run.desk.book, log.watch, self._prices(run.desk.book)
         start, end, cash = int(times[0]), int(times[-1]), days.cash_returns(times, book)
         held = buy_and_hold(times, total_return(prices, watch.actions), book)
+        utc_days = (days.closes[days.first :] - 1) // NS_PER_DAY
         return replace(
             counted,
             end_equity=float(equity[-1]),
@@ -282,6 +283,7 @@ class SharedData:
             unfunded=tuple(watch.unfunded(book, end)),
             unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book),
             days=tuple(days.counted.tolist()),
+            utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
             returns=tuple(days.returns(times, equity).tolist()),
             market=tuple(days.returns(times, held).tolist()),
             cash=tuple(cash.tolist()) if cash.any() else (),

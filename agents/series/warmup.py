@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from copy import copy
 
 import numpy as np
 
@@ -51,7 +50,7 @@ def _steps_until_value(indicators: Indicators, closes: Sequence[float], now_s: i
     """Return how many steps each node needs, by instrument, if a bar of every timeframe closes at each step."""
     graph, count = indicators.graph, len(closes)
     trial, size = Indicators(graph), len(graph.nodes) * count
-    trial.values[:size] = map(copy, indicators.values[:size])
+    trial.values[:size] = [x.copy() if type(x) is list else x for x in indicators.values[:size]]
     given = [Input(n) for n, node in enumerate(graph.nodes) if node.kind in ("tone", "published")]
     makers = [(t, k, s, BarMaker(None, s)) for t, s in enumerate(graph.timeframes) for k in range(count)]
     steps, cold = np.zeros(size, np.int64), list(range(size))

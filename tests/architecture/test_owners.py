@@ -33,7 +33,8 @@ def trespasses(monkeypatch: pytest.MonkeyPatch) -> set[str]:
 
     def assign(record: object, name: str, value: object) -> None:
         module = sys._getframe(1).f_globals["__name__"]
-        if module.removeprefix("quorum.agents.").split(".")[0] not in (owners[type(record)], *OPERATORS):
+        is_new = not hasattr(record, name)  # a dataclass sets its fields as it is built
+        if not is_new and module.removeprefix("quorum.agents.").split(".")[0] not in (owners[type(record)], *OPERATORS):
             found.add(f"{module} writes {type(record).__name__}.{name}")
         getattr(type(record), name).__set__(record, value)
 

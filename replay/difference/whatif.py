@@ -7,20 +7,29 @@ replayed only if its files have the digests that the run recorded.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
+from decimal import Decimal
+from itertools import zip_longest
 from pathlib import Path
 
 import msgspec
 
+from quorum.agents.common.money import CENT, exact, quantize, subtract
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import S3_PREFIX
+from quorum.display.formats import moment
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
-from quorum.replay.settings import Settings
+from quorum.replay.settings import Settings, Sources
 from quorum.replay.warm_up import Past
 from quorum.reports.pages.compare import Finished, input_digests
-from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError
+from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.log import JOURNAL
 from quorum.storage.replay_inputs import Replayed, WarmUp, local_places
+from quorum.storage.rundir import RunDir
+from quorum.strategies.host.loading import is_function
 
 FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"
 
@@ -50,27 +59,36 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
 
     `archive` replaces the run's own, and is used as it is. Raises ArchiveError if the run cannot be repeated.
     """
+    sources, log = _sources(run, archive), run.summary.log
+    if out.resolve() in (run.folder.resolve(), sources.verdicts):
+        raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
+    return Settings(**msgspec.structs.asdict(sources), out=out, report=False, log=log, repeats_verdicts=log == "full")
+
+
+def same_sources(run: Finished, archive: Place | None) -> Sources:
+    """Like `same_inputs`, for replays that write nothing and must not use answers that were recorded since."""
+    sources = _sources(run, archive)
+    return msgspec.structs.replace(sources, cassette=None) if run.summary.log == "full" else sources
+
+
+def _sources(run: Finished, archive: Place | None) -> Sources:
     replayed, folder = Replayed.read(run.folder), run.folder.resolve()
     if replayed is None:
         raise ArchiveError(f"{run.folder}: is a live session, or does not name its inputs; {FROM_LIVE}")
     if run.summary.interrupted:
-        raise ArchiveError(f"{run.folder}: was interrupted, so a what-if would cover more; replay it to its end first")
+        raise ArchiveError(
+            f"{run.folder}: was interrupted, so another replay would cover more; replay it to its end first"
+        )
     if run.book.retrieves and run.summary.log != "full":
         raise ArchiveError(f"{run.folder}: did not keep the passages that its models saw; replay it with --log full")
     verdicts = folder if run.summary.log == "full" else _recording(replayed.verdicts, folder)
-    if out.resolve() in (folder, verdicts):
-        raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
-    return Settings(
+    return Sources(
         archive=archive or _own_archive(run, replayed),
-        out=out,
         start_ns=replayed.start_ns,
         end_ns=replayed.end_ns,
         verdicts=verdicts,
         cassette=_recording(replayed.cassette, folder),
         passages=folder,
-        report=False,
-        log=run.summary.log,
-        repeats_verdicts=run.summary.log == "full",
     )
 
 
@@ -104,6 +122,30 @@ def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:
         return is_same and Past(place, run.book, replayed.start_ns).equals(used)
     except (QuorumError, msgspec.ValidationError):  # its message could quote a file that is no archive
         return False
+
+
+def check_reproduced(run: Finished, fills: Sequence[OrderFilled], profit: Decimal, unanswered: int) -> None:
+    """Raise DivergedError unless a replay has the run's fills and its profit in cents, and lacked no more answers."""
+    if difference := _difference(run, fills, profit, unanswered):
+        if any(map(is_function, run.book.hosted_code)):
+            advice = "its function reads something that has changed since, or draws random numbers; replay it again"
+        elif run.summary.log == "full":
+            advice = "`quorum audit` shows whether its data, its files or Quorum have changed"
+        else:
+            advice = "it did not log its answers, and their recording may have changed; replay it with --log full"
+        raise DivergedError(f"{run.folder}: its own settings do not reproduce the run ({difference}); {advice}")
+
+
+def _difference(run: Finished, fills: Sequence[OrderFilled], profit: Decimal, unanswered: int) -> str:
+    """Return how a replay differs from the run, or an empty string."""
+    missing = unanswered - sum(each.unanswered for each in run.coverage().values())
+    if missing > 0:
+        return f"{missing:,} answers are missing"
+    for logged, again in zip_longest(RunDir(run.folder).events(JOURNAL, OrderFilled), fills):
+        if logged != again:
+            return f"the fills differ from {moment(min(each.occurred_at for each in (logged, again) if each))} UTC"
+    stated = quantize(subtract(exact(run.summary.end_equity), run.book.cash), CENT)
+    return "" if profit == stated else f"the profit is {profit} instead of {stated}"
 
 
 def answers_of(run: Finished) -> list[Answers]:

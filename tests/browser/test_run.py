@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from decimal import ROUND_HALF_UP, Decimal
+from itertools import pairwise
 from pathlib import Path
 
 import httpx2
@@ -242,3 +243,22 @@ def test_the_reference_sends_requests_with_the_browsers_login(tab: Page, server:
     page.get_by_role("button", name="Try it out").click()
     page.get_by_role("button", name="Execute").click()
     expect(page.locator(".live-responses-table")).to_contain_text("web:ann")
+
+
+def test_the_frictions_fall_from_the_idea_to_the_runs_return(page: Page, run: Path, complaints: list[str]) -> None:
+    visit(page, "book")
+    frictions = card(page, "From the idea to reality")
+    complaints.append("429")
+    page.route("**/frictions", lambda route: route.fulfill(status=429, json={"detail": "try again"}), times=1)
+    press(frictions, "Work it out")
+    expect(frictions.get_by_role("alert")).to_have_text("try again")
+    with page.expect_response("**/frictions") as answer:
+        press(frictions, "Work it out")
+    total = json.loads((run / "summary.json").read_bytes())["metrics"]["total_return_pct"]
+    expect(frictions.get_by_role("row", name="The run")).to_contain_text(money(abs(total)))
+    levels = [0, *(float(row["return_pct"]) for row in answer.value.json()["rows"])]
+    scale = frictions.locator(".fall").first.evaluate("x => x.offsetWidth") / (max(levels) - min(levels))
+    bars = frictions.locator(".fall i").evaluate_all("all => all.map((x) => [x.offsetLeft, x.offsetWidth])")
+    for bar, (a, b) in zip(bars, [*pairwise(levels), (0, total)], strict=True):
+        assert bar == pytest.approx([scale * (min(a, b) - min(levels)), scale * abs(a - b)], abs=2)
+    assert_accessible(page)

@@ -59,4 +59,4 @@ def test_it_is_recorded_once_and_can_be_explained_and_audited(tmp_path: Path) ->
     assert BTC in (run / "weights.csv").read_text()
     assert "The portfolio gave it" in out_of("why", run)
     out_of("audit", run)
-    out_of("explain", run, "--voters")
+    assert "whole strategy" in out_of("explain", run, "--voters")

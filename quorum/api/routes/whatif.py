@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import ExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import cached_property, partial
 from http import HTTPStatus
 from itertools import count
@@ -23,6 +23,7 @@ from quorum.replay.difference.changes import Change, Changeable, changeable, cha
 from quorum.replay.difference.child_process import in_child
 from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
 from quorum.replay.difference.whatif import FROM_LIVE, Answers, answers_of, replay_changed
+from quorum.replay.frictions.table import Frictions, frictions_of
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import QuorumError
 
@@ -53,8 +54,8 @@ class WhatIfs:
         self._comparing = asyncio.Lock()
         self._comparisons: dict[object, Comparison] = {}
         self._numbers = count(1)
-        self._running: dict[Path, Path] = {}
-        """The folder that each running what-if writes, and the run that it reads."""
+        self._running: list[Path] = []
+        """The runs that are being replayed."""
         self._kept: dict[str, tuple[Path, int]] = {}
         """Folder and bytes by id, oldest first."""
 
@@ -76,28 +77,40 @@ class WhatIfs:
     def _remember(self, key: object, comparison: Comparison) -> None:
         self._comparisons = dict([*self._comparisons.items(), (key, comparison)][-MAX_COMPARISONS:])
 
-    async def run(self, original: Path, change: Change) -> WhatIf:
-        """Replay a run with a change, and serve the result."""
+    @contextmanager
+    def _replaying(self, run: Path) -> Iterator[None]:
         if len(self._running) >= MAX_RUNNING:
             raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, f"{MAX_RUNNING} what-ifs are running; try again shortly")
-        out = self._root / f"what-if-{next(self._numbers)}"
-        self._running[out] = original
+        self._running.append(run)
         try:
-            comparison = await in_child(partial(replay_changed, original, change, out))
-            self._remember(_versions(original, out), comparison)
-            answers = answers_of(Finished.read(out))
-            return WhatIf(await self._keep(out), answers, comparison.page())
-        except BaseException:
-            await asyncio.to_thread(rmtree, out, ignore_errors=True)
-            raise
+            yield
         finally:
-            del self._running[out]
+            self._running.remove(run)
+
+    async def frictions(self, run: Path) -> Frictions:
+        """Return what each friction took from a run. Its replays count as one what-if."""
+        with self._replaying(run):
+            finished = await asyncio.to_thread(Finished.read, run)
+            return await in_child(partial(frictions_of, finished))
+
+    async def run(self, original: Path, change: Change) -> WhatIf:
+        """Replay a run with a change, and serve the result."""
+        with self._replaying(original):
+            out = self._root / f"what-if-{next(self._numbers)}"
+            try:
+                comparison = await in_child(partial(replay_changed, original, change, out))
+                self._remember(_versions(original, out), comparison)
+                answers = answers_of(Finished.read(out))
+                return WhatIf(await self._keep(out), answers, comparison.page())
+            except BaseException:
+                await asyncio.to_thread(rmtree, out, ignore_errors=True)
+                raise
 
     async def _keep(self, out: Path) -> str:
         """Remove the oldest results that are not in use until a new one fits, serve it, and return its id."""
         size, kept = await asyncio.to_thread(_bytes_in, out), self._kept
         while len(kept) >= MAX_KEPT or size + sum(each for _, each in kept.values()) > MAX_KEPT_BYTES:
-            oldest = next((id for id, (folder, _) in kept.items() if folder not in self._running.values()), None)
+            oldest = next((id for id, (folder, _) in kept.items() if folder not in self._running), None)
             if oldest is None:
                 break
             self._sources.remove(oldest)
@@ -156,3 +169,9 @@ async def what_if(what_ifs: Replays, sources: Served, book: str, body: WhatIfReq
     folder, change = run_folder(sources, book), Change(**body.model_dump())
     await asyncio.to_thread(lambda: changed_book(Finished.read(folder).book, change))  # refuses without a process
     return Json(await what_ifs.run(folder, change))
+
+
+@router.post("/books/{book}/frictions", dependencies=[needs("replay")], **returns(Frictions))
+async def frictions(what_ifs: Replays, sources: Served, book: str) -> Json:
+    """Return a run's return without frictions, and what each took or added. Calls no paid model. Needs `replay`."""
+    return Json(await what_ifs.frictions(run_folder(sources, book)))

@@ -1,7 +1,9 @@
-"""`quorum explain`: where the profit of a run came from, what each voter earned, and whether it is luck."""
+"""`quorum explain`: where a run's profit came from, what frictions and voters did to it, and whether it is luck."""
 
 from __future__ import annotations
 
+import sys
+from contextlib import redirect_stdout
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -10,15 +12,17 @@ import typer
 from quorum.cli.options import AsJson, refuse_options
 from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
 from quorum.display.choices import one_of
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
+    from quorum.replay.frictions.table import Frictions
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
     from quorum.research.luck.verdict import Verdict
 
 BAR_CHARS = 10
 _BY = typer.Option(help="Only this table: source, model, instrument, regime, side, holding or hour. Repeatable.")
+_CODE = typer.Option(metavar="FILE", help="For the frictions: your copy of an untrusted Python file of the book.")
 _SILENT = typer.Option(metavar="VOTER", help="With --orders: another voter that abstains. Repeatable.")
 
 
@@ -27,18 +31,23 @@ def explain(
     folder: Annotated[Path, typer.Argument(metavar="RUN|SWEEP", help="Folder of a run, or of a sweep.")],
     by: Annotated[list[str] | None, _BY] = None,
     other_trials: Annotated[int, typer.Option(help="Tries on this data that Quorum has not logged.")] = 0,
+    frictions: Annotated[bool, typer.Option(help="Replay the run to see what each friction took.")] = True,
+    code: Annotated[list[Path] | None, _CODE] = None,
     voters: Annotated[bool, typer.Option("--voters", help="Add what each voter earned, net of its bill.")] = False,
     orders: Annotated[str, typer.Option(metavar="VOTER", help="List only the orders that this voter changed.")] = "",
     silent: Annotated[list[str] | None, _SILENT] = None,
-    archive: Annotated[str | None, typer.Option(help="With --voters: the run's archive, if it has moved.")] = None,
+    archive: Annotated[str | None, typer.Option(help="The run's archive, if it has moved.")] = None,
     workers: Annotated[int, typer.Option(min=1, help="With --voters: processes; each loads the archive.")] = 1,
     keep: Annotated[bool, typer.Option(help="With --voters: add the earnings to the run and its report.")] = True,
     as_json: AsJson = False,
 ) -> None:
     """Show where a run's profit came from, and whether it is luck.
 
-    The profit is split into market, timing, sizing and costs, and by model, instrument, regime, side, holding time and
-    hour. Each table adds up to the change in equity.
+    The first table has the return without frictions, and what whole lots, fees, spread and slippage, delay, limits,
+    breakers and the models' votes each took or added. It takes up to 8 replays, and calls no model.
+
+    The profit is then split into market, timing, sizing and costs, and by model, instrument, regime, side, holding time
+    and hour. Each table adds up to the change in equity.
 
     The more backtests you make on the same data, the better the best one looks. Quorum logs its own in
     QUORUM_TRIAL_LOG, and judges a run, or the first row of a sweep, against what so many tries would find by chance.
@@ -55,7 +64,7 @@ def explain(
     from quorum.storage.rundir import BOOK
 
     if orders:
-        refuse_options(ctx, "--orders", "by", "other_trials", "workers", "keep")
+        refuse_options(ctx, "--orders", "by", "other_trials", "frictions", "code", "workers", "keep")
         _print_orders(folder, orders, silent or [], archive, as_json)
         return
     if silent:
@@ -63,20 +72,58 @@ def explain(
     is_run = (folder / BOOK).is_file()
     choice = read_choice(folder)
     if not is_run:
-        refuse_options(ctx, "a sweep, which keeps no logs", "by", "voters")
+        refuse_options(ctx, "a sweep, which keeps no logs", "by", "voters", "frictions", "code", "archive")
     if not voters:
-        refuse_options(ctx, "an explanation without --voters", "archive", "workers", "keep")
+        refuse_options(ctx, "an explanation without --voters", "workers", "keep")
+    frictions = frictions and is_run and not by
+    if not frictions:
+        refuse_options(ctx, "an explanation without the frictions", "code", *(() if voters else ("archive",)))
     verdict = choice.verdict(other_trials)
     profit = _attribution(folder, by) if is_run else None
     earned = _earnings(folder, archive, workers, keep) if voters else None
+    steps, obstacle = _frictions(folder, archive, code or []) if frictions else (None, None)
     if as_json:
-        print_json({"judged": choice.chosen.name, "profit": profit, "voters": earned, "luck": verdict})
+        tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned}
+        print_json({"judged": choice.chosen.name, **tables, "luck": verdict})
         return
+    _print_frictions(steps, obstacle)
     if profit:
         _print_profit(profit)
     if earned:
         _print_earnings(earned, folder if keep else None)
     _print_luck(verdict, choice.chosen.name, profit.notes if profit else [])
+
+
+def _frictions(run: Path, archive: str | None, code: list[Path]) -> tuple[Frictions | None, str | None]:
+    """Return the frictions, or else why the run cannot be replayed. The other tables need only its log."""
+    from quorum.connectors.files.consent import admitted
+    from quorum.connectors.store.protocol import place_of
+    from quorum.display.console import counted_progress
+    from quorum.replay.frictions.table import frictions_of
+    from quorum.reports.pages.compare import Finished
+    from quorum.strategies.host.loading import is_function
+    from quorum.strategies.runtime import UntrustedError
+
+    named = admitted(code)
+    try:
+        with counted_progress("replays") as on_progress, redirect_stdout(sys.stderr):  # a strategy may print
+            return frictions_of(Finished.read(run), place_of(archive) if archive else None, named, on_progress), None
+    except UntrustedError as error:
+        if is_function(error.code):
+            return None, "the strategy was a function in a notebook; call `run.frictions()` there"
+        return None, f"they would run {error.code}; name your copy of that version with --code FILE"
+    except QuorumError as error:
+        return None, "; ".join([str(error), *getattr(error, "__notes__", ())])
+
+
+def _print_frictions(found: Frictions | None, obstacle: str | None) -> None:
+    from quorum.replay.frictions.table import TITLE
+
+    if found:
+        print_table(found.headings, [*(row.cells for row in found.rows), (), found.total.cells], TITLE)
+        say(*found.notes)
+    elif obstacle:
+        say(f"The frictions cannot be shown: {obstacle}.")
 
 
 def _attribution(run: Path, by: list[str] | None) -> Attribution:

@@ -13,7 +13,6 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from decimal import Decimal
 from functools import partial
-from itertools import zip_longest
 from math import ulp
 from operator import attrgetter
 from typing import NamedTuple
@@ -21,15 +20,14 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CENT, COST_STEP, add, divide, exact, multiply, plain, quantize, subtract, total
+from quorum.agents.common.money import CENT, COST_STEP, add, divide, multiply, plain, quantize, subtract, total
 from quorum.agents.consensus.screen import ends_question
 from quorum.archive.reader.files import Place
-from quorum.display.formats import moment
 from quorum.replay.backtest import backtest
 from quorum.replay.cassette.recorded import NO_ANSWERS, Verdict
 from quorum.replay.cassette.sweep_verdicts import SharedGateway
 from quorum.replay.difference.changes import Change, changed_book
-from quorum.replay.difference.whatif import same_inputs
+from quorum.replay.difference.whatif import check_reproduced, same_sources
 from quorum.replay.process_pool import DIED
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.reports.pages.compare import Finished
@@ -38,12 +36,10 @@ from quorum.research.experiments.sweep import SharedData, replay_each
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import BookError, DivergedError, QuorumError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import EARNINGS, RunDir
 
 Identity = tuple[str | int, str, str, str]
 Orders = dict[tuple[Identity, int], ChangedOrder]
@@ -216,15 +212,13 @@ def replay_coalitions(
         )
     order = list(dict.fromkeys((NOBODY, *wanted)))
     results: dict[Silent, Played] = {}
-    sources = same_inputs(run, run.folder / EARNINGS, archive)
-    if sources.log == "full":
-        sources = replace(sources, cassette=None)  # it may have gained answers that the run lacked
+    sources = same_sources(run, archive)
     with closing(replay_each(partial(play, encode(book)), order, sources, book, workers)) as plays:
         for silent, played in zip(order, plays, strict=True):
             if played is None:
                 raise QuorumError(f"a replay failed: {DIED}; use fewer workers")
             if not silent:
-                _check_reproduced(run, played)
+                check_reproduced(run, played.fills, played.profit, played.unanswered.total())
             elif unknown := played.unanswered - results[NOBODY].unanswered:
                 raise BookError(
                     f"{run.folder}: with {', '.join(sorted(silent))} silent, the book asks {min(unknown)[0]} questions"
@@ -234,26 +228,3 @@ def replay_coalitions(
             results[silent] = played._replace(fills=[])  # only the check needs them, and they take the most memory
             advance(1)
     return results
-
-
-def _check_reproduced(run: Finished, played: Played) -> None:
-    difference = _difference(run, played)
-    if difference:
-        advice = (
-            "`quorum audit` shows whether its data, its files or Quorum have changed"
-            if run.summary.log == "full"
-            else "it did not log its answers, and their recording may have changed; replay it with --log full"
-        )
-        raise DivergedError(f"{run.folder}: all voters together do not reproduce the run ({difference}); {advice}")
-
-
-def _difference(run: Finished, played: Played) -> str:
-    """Return how a replay differs from the run, or an empty string."""
-    missing = played.unanswered.total() - sum(each.unanswered for each in run.coverage().values())
-    if missing > 0:
-        return f"{missing:,} answers are missing"
-    for logged, again in zip_longest(RunDir(run.folder).events(JOURNAL, OrderFilled), played.fills):
-        if logged != again:
-            return f"the fills differ from {moment(min(each.occurred_at for each in (logged, again) if each))} UTC"
-    stated = quantize(subtract(exact(run.summary.end_equity), run.book.cash), CENT)
-    return "" if played.profit == stated else f"the profit is {played.profit} instead of {stated}"

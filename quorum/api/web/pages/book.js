@@ -12,6 +12,7 @@ import {
 } from "../parts/glance.js";
 import { resultCards, resultTiles } from "../parts/results.js";
 import { tradingCards } from "./book-chart.js";
+import { frictionsCard } from "./book-frictions.js";
 import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
 
@@ -74,6 +75,7 @@ export async function bookPage(route) {
       tables(),
       h("div.part", logCard(entries, group, moment)),
     ),
+    results && frictionsCard(book, known),
     results && part("results", [results], () => resultCards(results)),
   ];
 }

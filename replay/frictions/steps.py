@@ -1,0 +1,131 @@
+"""The frictions in the order in which they are added, and how each is taken out of a replay."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from decimal import Decimal
+from typing import NamedTuple, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book, VenueSettings
+from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.costs import Fees
+from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, RulesChanged
+
+F = TypeVar("F", bound=Fees)
+FINEST_LOT = Decimal("1E-8")
+HALTS: frozenset[type[Event]] = frozenset({BookPaused, BookResumed, KillSwitchPulled})
+COMMANDS = HALTS | {RulesChanged}
+"""The operators' commands that are frictions."""
+NOT_LIMITS = (
+    *("order_pct", "order_quantity", "sizing", "target_volatility_pct", "risk_per_trade_pct"),
+    *("kelly_fraction", "min_kelly_trades", "confidence_threshold", "scale_by_conviction"),
+    *("max_price_age_s", "max_order_delay_s", "confirm_within_s", "manual_trades", "log_checks"),
+)
+"""The settings of `risk` that size a trade or guard against faults. The others are limits, and are off by default."""
+
+
+class Conditions(Struct, frozen=True):
+    """A book, and the frictions that come with its data. Each is true only if the data has it."""
+
+    book: Book
+    pays_funding: bool = True
+    pays_quoted_spread: bool = True
+    commands: frozenset[type[Event]] = COMMANDS
+    """Those of `COMMANDS` that are obeyed."""
+
+
+def votes_are_strategy(book: Book) -> bool:
+    """Return whether nothing would be left to trade without the book's voters."""
+    return bool(book.asked) and book.strategy.rule in ("none", "portfolio_vote")
+
+
+def _without_lots(given: Conditions) -> Conditions:
+    listed = given.book.instruments
+    divisible = tuple(replace(x, lot_size=min(x.lot_size, FINEST_LOT), min_notional=Decimal(0)) for x in listed)
+    return replace(given, book=replace(given.book, instruments=divisible))
+
+
+def _without_fees(given: Conditions) -> Conditions:
+    venue = replace(_free_of(given.book.venue, *Fees.__struct_fields__), interest={})
+    return replace(given, book=replace(given.book, venue=venue), pays_funding=False)
+
+
+def _without_spread(given: Conditions) -> Conditions:
+    venue = replace(_free_of(given.book.venue, "spread_bps"), slippage_bps=0.0, stop_overrun_pct=0.0)
+    listed = tuple(replace(each, tick_size=None, tick_size_before={}) for each in given.book.instruments)
+    return replace(given, book=replace(given.book, venue=venue, instruments=listed), pays_quoted_spread=False)
+
+
+def _free_of(venue: VenueSettings, *costs: str) -> VenueSettings:
+    def free(fees: F) -> F:
+        return replace(fees, **{name: 0 * getattr(fees, name) for name in costs})  # a float or a Decimal
+
+    return replace(free(venue), fees={name: free(each) for name, each in venue.fees.items()})
+
+
+def _without_delay(given: Conditions) -> Conditions:
+    book, execution = given.book, replace(given.book.execution, at="same_close", style="market")
+    return replace(given, book=replace(book, execution=execution, venue=replace(book.venue, latency_ms=0)))
+
+
+def _without_limits(given: Conditions) -> Conditions:
+    book = given.book
+    unlimited = replace(
+        book,
+        risk=RiskSettings(**{name: getattr(book.risk, name) for name in NOT_LIMITS}),
+        rag=None,
+        lessons=replace(book.lessons, learn=False, trust=False, avoid=()),
+        venue=replace(book.venue, max_volume_pct=None),
+        instruments=tuple(replace(each, price_limits_pct=(), same_day_sale=True) for each in book.instruments),
+    )
+    return replace(given, book=unlimited, commands=given.commands - {RulesChanged})
+
+
+def _without_breakers(given: Conditions) -> Conditions:
+    off = replace(given.book.breakers, actions={}, resets={}, **{row.setting: None for row in BREAKERS.values()})
+    return replace(given, book=replace(given.book, breakers=off), commands=given.commands - HALTS)
+
+
+def _without_votes(given: Conditions) -> Conditions:
+    book = given.book
+    if votes_are_strategy(book):
+        return given
+    alone = replace(
+        book,
+        analysts=replace(book.analysts, models=(), screen=""),
+        rollout=replace(book.rollout, candidates=()),
+        strategy=replace(book.strategy, mode="advisory"),
+    )
+    return replace(given, book=alone)
+
+
+class Friction(NamedTuple):
+    """One step from the idea to reality. `remove` is applied once all later frictions have been removed."""
+
+    name: str
+    label: str
+    remove: Callable[[Conditions], Conditions]
+
+
+FRICTIONS = (
+    Friction("lots", "Whole lots", _without_lots),  # first, or a minimum fee would be paid on orders of a few cents
+    Friction("fees", "Fees and financing", _without_fees),
+    Friction("slippage", "Spread and slippage", _without_spread),
+    Friction("delay", "Delay", _without_delay),
+    Friction("limits", "Limits", _without_limits),
+    Friction("breakers", "Breakers", _without_breakers),
+    Friction("votes", "Models' votes", _without_votes),
+)
+
+
+def chain_to(real: Conditions) -> list[Conditions]:
+    """Return the conditions without any friction, and then after each of `FRICTIONS`. The last is `real`."""
+    chain = [real]
+    for friction in reversed(FRICTIONS):
+        chain.insert(0, friction.remove(chain[0]))
+    return chain

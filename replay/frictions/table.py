@@ -1,0 +1,114 @@
+"""The table from the idea to reality.
+
+Each return is rounded first, and a change is the difference of two of them. So the rows add up at any precision.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterator
+from decimal import Decimal
+from itertools import pairwise
+from operator import ne
+
+from msgspec import Struct
+
+from quorum.agents.common.money import divide, multiply, subtract
+from quorum.archive.reader.files import Place
+from quorum.display.formats import signed
+from quorum.replay.frictions.replays import Played, Replays
+from quorum.replay.frictions.steps import FRICTIONS, chain_to, votes_are_strategy
+from quorum.reports.pages.compare import Finished
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError, QuorumError
+
+TITLE = "From the idea to reality"
+DECIMALS, SHOWN_DECIMALS = 6, 2
+
+
+class FrictionRow(Struct, frozen=True):
+    """What a step adds, and the result after it: in percent of the starting cash, and in the book's currency."""
+
+    step: str
+    change_pct: Decimal
+    return_pct: Decimal
+    change: Decimal
+    profit: Decimal
+    cells: tuple[str, ...]
+    """The row as it is displayed."""
+
+
+class Frictions(Struct, frozen=True):
+    """The idea, and then each friction. The changes of the `rows` add up to that of `total`, which is the run."""
+
+    headings: tuple[str, ...]
+    rows: list[FrictionRow]
+    total: FrictionRow
+    notes: list[str]
+
+
+def frictions_of(
+    run: Finished,
+    archive: Place | None = None,
+    named: Collection[Code] = (),
+    on_progress: Callable[[int, int], None] = lambda _done, _all: None,
+) -> Frictions:
+    """Replay a run as it was, and once more for each friction that it has, and return what each took or added.
+
+    `archive` replaces the run's own. `named` is code that may run although its digest is not trusted. Raises
+    DivergedError if the run cannot be reproduced, and QuorumError if an input is missing or a replay fails.
+    """
+    replays = Replays(run, archive, named)
+    real, played = replays.reproduce()
+    chain, cash, profit = chain_to(real), run.book.cash, played.profit
+    rows, done, count = [], 1, 1 + sum(map(ne, chain, chain[1:]))
+    for friction, (before, after) in reversed([*zip(FRICTIONS, pairwise(chain), strict=True)]):
+        on_progress(done, count)
+        reached = played.profit
+        if before != after:
+            try:
+                played, done = replays.under(before), done + 1
+            except QuorumError as error:
+                raise BookError(f"{run.folder}: the replay without {friction.label.lower()} fails: {error}") from None
+        rows.append(_row(friction.name, friction.label, played.profit, reached, cash, applies=before != after))
+    on_progress(done, count)
+    return Frictions(
+        headings=("Step", "Change, %", "Return, %", f"Change, {run.book.currency}"),
+        rows=[_row("idea", "Without frictions", Decimal(0), played.profit, cash), *reversed(rows)],
+        total=_row("run", "The run", Decimal(0), profit, cash),
+        notes=list(_notes(run.book, played)),
+    )
+
+
+def _row(step: str, label: str, before: Decimal, after: Decimal, cash: Decimal, *, applies: bool = True) -> FrictionRow:
+    """Return the row that leads from one profit to another."""
+
+    def in_percent(decimals: int) -> tuple[Decimal, Decimal]:
+        # Through a float, so that a tie is rounded as in the run's summary.
+        first, last = (Decimal(f"{float(divide(multiply(x, 100), cash)):z.{decimals}f}") for x in (before, after))
+        return subtract(last, first), last
+
+    change, (points, reached) = subtract(after, before), in_percent(SHOWN_DECIMALS)
+    figures = map(signed, (points, reached, change) if applies else (None, reached, None))
+    return FrictionRow(step, *in_percent(DECIMALS), change, after, (label, *figures))
+
+
+def _notes(book: Book, idea: Played) -> Iterator[str]:
+    yield (
+        "Without frictions, the strategy trades for free at the close that gave its signal, with its own sizes and"
+        " stops. Each row adds one friction to those above it, and includes compounding and changed trades; in another"
+        " order, the same total would be split differently."
+    )
+    if votes_are_strategy(book):
+        yield "The vote is this book's whole strategy, so every row has the run's answers, at their recorded times."
+    if book.strategy.rule == "external":
+        yield "Every row has the run's recorded targets; their program could not react to other fills."
+    if book.risk.code:
+        yield f"The limits include all checks and breakers of {book.risk.code.file}."
+    if idea.waited:
+        yield (
+            f"Even without frictions, {idea.waited:,} of the market orders took the next price, because no bar had just"
+            " closed; that wait is not counted as delay."
+        )
+    if idea.was_short:
+        yield "A short keeps its quantity until the strategy changes it; `signal * returns` resizes it at each bar."

@@ -141,6 +141,12 @@ def test_a_month_that_ends_on_a_sunday_trades_on_monday_and_says_so() -> None:
     assert "2023-04-30" in api.replay(bars=YAHOO, weights=weights).caveats[0]
 
 
+def test_a_month_that_begins_on_a_saturday_waits_for_the_close_of_monday() -> None:
+    weights = YAHOO.Close.resample("MS").first(skipna=False).rank(axis=1) / 6
+    firsts = DAYS[DAYS.searchsorted(weights.index)]
+    assert fills(bars=YAHOO, weights=weights) == rebalanced(weights.set_axis(firsts))
+
+
 def test_an_instrument_without_a_bar_on_the_day_still_gets_its_weight() -> None:
     done = fills(bars=STOCKS | {"KEY": STOCKS["KEY"].drop(DAYS[3])}, weights=WEIGHTS[:1])
     assert [(symbol, round(price * quantity, -4)) for symbol, price, quantity in done] == [

@@ -207,7 +207,7 @@ def test_an_interrupt_stops_the_caller_and_keeps_the_partial_result(monkeypatch:
         ({"models": {}}, "removes nothing"),
         ({"start": "2024-01-03", "end": date(2024, 1, 2)}, "end 2024-01-02 is not after start 2024-01-03"),
         ({"log": "none"}, "log cannot be 'none'"),
-        ({"rule": len}, "marked with @rule"),
+        ({"rule": len}, "rule must be a function"),
         ({"rule": "gone.py"}, "gone.py: no such file"),
         ({"rule": "rsi_reversion", "params": {"byu": 1}}, "byu"),
         ({"book": 5}, "a book is the path of"),

@@ -125,7 +125,7 @@ class Timeline:
         return table, last
 
     def _placed(self, cells: Cells, name: str) -> tuple[Ints, Mask]:
-        """Return each number's step, and whether it is used. A date without a bar may go to the last bar before it."""
+        """Return each number's step, and whether it is used. A date without a bar may go to a bar beside it."""
         labels, has_value = cells.labels, ~np.isnan(cells.values)
         steps, is_bar = self._steps(cells, name)
         if is_bar[1:].any() and labels.are_dates and self._is_intraday:
@@ -135,6 +135,13 @@ class Timeline:
             )
         if is_bar[has_value].all():
             return steps, has_value
+        dates, way = labels.local.astype("datetime64[ns]"), "the last close by the end of its day"
+        if self._bars.interval_ns <= NS_PER_DAY and (dates == dates.astype("datetime64[M]")).all():
+            # `resample("MS").first()` has Monday's number under Saturday the first.
+            days = self._days[np.minimum(self._days.searchsorted(labels.local // NS_PER_DAY), len(self._days) - 1)]
+            is_in_month = days.astype("datetime64[D]").astype("datetime64[M]") == dates
+            steps = np.where(is_in_month, self._days.searchsorted(days, "right") - 1, steps)
+            way = "the close of its month's first trading day"
         is_after = (
             labels.local // NS_PER_DAY > self._days[-1] if labels.are_dates else labels.utc > self._labels.utc[-1]
         )
@@ -151,7 +158,7 @@ class Timeline:
         for rows, what in (
             (is_outside, "lie outside the time of the bars, and were not used"),
             (is_stray, "are those of rows without valid prices, and were not used"),
-            (is_moved & ~is_stray, "are dates that no bar has; each counts from the last close by the end of its day"),
+            (is_moved & ~is_stray, f"are dates that no bar has; each counts from {way}"),
         ):
             if rows.any():
                 self.caveats.append(f"{name}: some labels {what} (the first is {labels.at(rows).first()}).")

@@ -22,7 +22,7 @@ from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.loading import code_of
 from tests.agents.scene import all_of
 from tests.cli.commands import EXAMPLES, quorum
-from tests.core.runs import at, daily_book, days, event, replayed
+from tests.core.runs import at, daily_book, days, event, quote, replayed
 from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
 from tests.simulation.hostile import frame_of
@@ -165,3 +165,23 @@ def test_a_late_start_sees_all_earlier_bars_in_a_replay_in_an_audit_and_live(tmp
     live = LiveBook(book, now := frame.observed_at.item(198) + 1)
     events = live.send(*histories(EXAMPLES / "archive", book, now, "ann"), *(frame.event(n, "", 0) for n in (199, 200)))
     assert [each.position for each in all_of(PositionWanted, events)] == [0, 1]
+
+
+def test_bars_from_ticks_are_foreseen_too(capsys: pytest.CaptureFixture[str]) -> None:
+    book, ticks = book_of(SIGNAL), frame_of([quote(n / 3, x) for n, x in enumerate(WALKS[0])], MARKET.instruments)
+    list(engine_of(book, by_bar := MemoryLog()).run([ticks]))
+    run = Backtest(book, Data([ticks]), sink=(at_once := MemoryLog()))
+    run.foresee()
+    capsys.readouterr()
+    run.complete()
+    assert (capsys.readouterr().out, at_once.lines["orders"]) == ("", by_bar.lines["orders"])
+
+
+def test_counting_a_future_member_is_look_ahead() -> None:
+    def equal(closes: Any) -> Any:
+        return {"A": np.full(len(closes.time), 1 / len(closes))}
+
+    instruments = [{"id": "A/USD@x"}, {"id": "B/USD@x", "member": ["2024-02-01/"]}]
+    book = daily_book(instruments=instruments, strategy={"rule": code_of(columns(equal, frame="numpy", weights=True))})
+    with pytest.raises(QuorumError, match=r"weight of A for 2024-01-01 is 0\.3333333 with all bars, but 0\.5 "):
+        Backtest(book, Data([MARKET])).complete()

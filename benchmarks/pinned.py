@@ -9,8 +9,8 @@ SECTIONS: dict[str, dict[str, Any]] = {
     "risk": {"order_pct": 10.0, "max_position_pct": 25.0, "max_exposure_pct": 100.0, "max_price_age_s": 300},
     "venue": {"latency_ms": 100, "max_volume_pct": 10.0},
     "breakers": {"cooldown_min": 60},
-    "text": {"max_age_s": 3600, "window_min": 60, "crash_move_pct": 0.5},
-    "analysts": {"every_min": 15, "on_news": True},
+    "text": {"max_age_s": 3600, "window_min": 60, "crash_move_pct": 2.0},
+    "analysts": {"every_min": 15, "on_news": True, "deadline_s": 30},
     "strategy": {"bias_ttl_min": 60},
 }
 OFF = {

@@ -1,7 +1,7 @@
 """Prompts: an instruction, and a question with slots for market data and texts.
 
-The slots decide which parts a question has. None contains an id or an absolute time: these mean nothing to a
-model, and would make identical questions differ.
+The slots decide which parts a question has. None contains an id, which means nothing to a model, and would make
+identical questions differ.
 """
 
 from __future__ import annotations
@@ -43,12 +43,25 @@ SLOTS: dict[str, tuple[str, ...]] = {
 PRICE_SLOTS = tuple(name for name in SLOTS if name not in ("instrument", "text_count", "text_sentiment"))
 """Slots with market data. A prompt that shows the price needs at least one of them; other prompts cannot use them."""
 CANDLES, LONGER = "candles", "longer"
-LINES = ("indicators", "horizon", "costs", "rule", "account", "votes", "documents")
+LINES = (
+    "indicators",
+    "horizon",
+    "costs",
+    "rule",
+    "account",
+    "votes",
+    "documents",
+    "name",
+    "time",
+    "market",
+    "fundamentals",
+)
 """Slots without a format that stand for whole lines."""
 DEPENDS_ON = {
     "horizon": "strategy.bias_ttl_min",
     "costs": "fees, shortable",
     "rule": "the rule's side",
+    "market": "the book's instruments",
     "documents": "the library",
     "account": "any trade",
     "votes": "any answer",
@@ -57,6 +70,8 @@ DEPENDS_ON = {
 """What changes a slot, and so keeps a what-if from reusing recorded answers, besides the data and how it is shown."""
 QUESTION = """\
 Instrument: {{instrument}}
+{{name}}
+{{time}}
 Last price: {{close}}, {{observed_at}} old, {{return_since_ask}} since the last question
 {{horizon}}
 {{costs}}
@@ -66,12 +81,14 @@ Last price: {{close}}, {{observed_at}} old, {{return_since_ask}} since the last 
 {{candles:20}}
 
 {{indicators}}
-{{rule}}
+
+{{market}}
+
+{{fundamentals}}
 
 {{documents}}
 
-Recent texts on it: {{text_count}}, mean score by a word list {{text_sentiment}} (-1 to 1). Newest first:
-{{texts}}"""
+News and posts, newest first:{{texts}}"""
 """The question of a prompt without its own. In one's own, `{{default}}` stands for it."""
 MASKED_LEVEL = 100.0
 """The last price and the mean volume under a mask. One factor for all questions would keep the shape of the chart."""
@@ -153,7 +170,7 @@ def slot_of(match: re.Match[str]) -> Slot:
     if name == CANDLES:
         return Slot(name, ",".join(map(str.strip, (columns or "20").split(","))))
     if name == TEXTS:
-        return Slot(name, ",".join(BESIDE_A_TEXT if columns is None else (each.strip() for each in columns.split(","))))
+        return Slot(name, ",".join(map(str.strip, ("source,age" if columns is None else columns).split(","))))
     return Slot(name, SLOTS.get(name, ("",))[0] if columns is None else columns)
 
 
@@ -196,7 +213,11 @@ def _wrong_with_slots(shows: Collection[str], question: str) -> Iterator[str]:
         yield "shows texts, so its question has the slot {{texts}} once"
     if TEXTS not in shows and names[TEXTS]:
         yield "has the slot {{texts}}, and `shows` does not name texts"
-    priced = [slot.name for slot in slots if slot.name in (*PRICE_SLOTS, CANDLES, "indicators") or slot.is_expression]
+    priced = [
+        slot.name
+        for slot in slots
+        if slot.name in (*PRICE_SLOTS, CANDLES, "indicators", "market") or slot.is_expression
+    ]
     if "price" in shows and not priced:
         yield "shows the price, so its question has a slot of it, as {{close:price}}"
     if "price" not in shows and priced:

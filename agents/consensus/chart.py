@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
+from quorum.agents.consensus.figures import FIGURES, reach_ns
 from quorum.agents.consensus.slots import sources_of
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.bars import extend
@@ -20,6 +21,9 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 
+RETURN_BARS = (1, 5, 20)
+"""The spans over which an instrument is compared with its market."""
+
 
 class Chart:
     """What a book's prompt needs. Raises BookError if the prompt does not fit the book."""
@@ -28,11 +32,15 @@ class Chart:
         self.slots, self.sources = frozenset(slot.name for slot in desk.book.slots), tuple(sources_of(desk.book))
         self.kept = {desk.bar_s: 20} if self.sources else {}
         """Number of candles by length. The book's own come first; they bridge the wait for its history."""
+        if "market" in self.slots:
+            self.kept[desk.bar_s] = max(RETURN_BARS) + 1
         for each in self.sources:
             self.kept[each.bar_s] = max(self.kept.get(each.bar_s, 1), each.candles)
         self.bars_wanted = max([(n + 1) * length // desk.bar_s for length, n in self.kept.items()], default=0)
         """Number of the book's bars that fill every slot."""
         self.series = tuple([each.series for each in self.sources if each.series])
+        self.figures = FIGURES if "fundamentals" in self.slots and not desk.book.analysts.mask else {}
+        """The series that are shown if they exist. Those of `series` must."""
 
 
 def adapt(desk: Desk, before: Book) -> None:
@@ -91,10 +99,12 @@ def restate(desk: Desk, action: ActionApplied) -> None:
 
 
 def publish(desk: Desk, reading: Reading) -> None:
-    """Keep a number that questions show, unless one about a later time is known."""
-    if reading.name in desk.derived(Chart).series and (reading.key == MARKET or reading.key in desk.holdings):
+    """Keep a number for as long as questions may show it."""
+    chart = desk.derived(Chart)
+    is_shown = reading.name in chart.series or reading.name in chart.figures
+    if is_shown and (reading.key == MARKET or reading.key in desk.holdings):
         known, place = desk.voting.readings, f"{reading.key}/{reading.name}"
-        known[place] = max(reading, known.get(place, reading), key=_newness)
+        known[place] = _needed([*known.get(place, ()), reading])
 
 
 def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
@@ -103,27 +113,39 @@ def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
     publish(desk, Reading(key=event.key, name=event.name, about=about, observed_at=event.observed_at, value=value))
 
 
-def latest(desk: Desk, holding: Holding, name: str) -> Reading | None:
-    """Return an instrument's latest number of a series. Live, numbers are events; a backtest has `desk.series`."""
+def latest(desk: Desk, holding: Holding, name: str) -> list[Reading]:
+    """Return an instrument's latest numbers of a series, oldest first. Live they are events, else `desk.series`."""
     known, key = desk.voting.readings, holding.name
     if name in QUOTED and (quote := holding.market.quote):
-        return Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))
-    archived = reading_in(desk.series, name, holding.index, key, desk.now)
-    found = known.get(f"{key}/{name}"), known.get(f"{MARKET}/{name}"), archived
-    return max(filter(None, found), key=_newness, default=None)
+        return [Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))]
+    archived = readings_in(desk.series, name, holding.index, key, desk.now)
+    found = [*archived, *known.get(f"{MARKET}/{name}", ()), *known.get(f"{key}/{name}", ())]
+    return found and _needed(found)
 
 
-def reading_in(series: Mapping[str, Published], name: str, k: int, key: str, now: int) -> Reading | None:
-    """Return the last revision, known at `now`, of the latest number for the instrument `key`, which has index `k`."""
+def readings_in(series: Mapping[str, Published], name: str, k: int, key: str, now: int) -> list[Reading]:
+    """Return the latest numbers for the instrument `key`, which has index `k`, as known at `now`, oldest first."""
     if (rows := series.get(name)) is None:
-        return None
+        return []
     known = rows.instrument[: rows.observed_at.searchsorted(now, "right")]
-    own = np.flatnonzero((known == k) | (known == EVERY_INSTRUMENT))[::-1]
-    if not len(own):
-        return None
-    i = own[rows.occurred_at[own].argmax()]
-    key, about, at = key if known[i] == k else MARKET, rows.occurred_at.item(i), rows.observed_at.item(i)
-    return Reading(key=key, name=name, about=about, observed_at=at, value=rows.value.item(i))
+    own = np.flatnonzero((known == k) | (known == EVERY_INSTRUMENT))
+    about = rows.occurred_at[own]
+    return _needed(
+        Reading(
+            key=key if known[i] == k else MARKET,
+            name=name,
+            about=rows.occurred_at.item(i),
+            observed_at=rows.observed_at.item(i),
+            value=rows.value.item(i),
+        )
+        for i in own[about >= about.max(initial=0) - reach_ns(name)].tolist()
+    )
+
+
+def _needed(readings: Iterable[Reading]) -> list[Reading]:
+    """Return the last revision of each number that is within `reach_ns` of the latest, oldest first."""
+    revised = [*{each.about: each for each in sorted(readings, key=_newness)}.values()]
+    return [each for each in revised if revised[-1].about - each.about <= reach_ns(each.name)]
 
 
 def _newness(reading: Reading) -> tuple[int, int]:

@@ -14,7 +14,7 @@ from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.prompt import digest_of
 from quorum.agents.desk import Desk
 from quorum.agents.ingestion.indicators import regime_of
-from quorum.agents.ingestion.text_window import text_parts
+from quorum.agents.ingestion.text_window import newest_texts
 from quorum.agents.state.voting import Search, voting_setup
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.text.injection import FLAGGED_FROM, screen
@@ -61,7 +61,8 @@ def _situation(desk: Desk, price: PricePart) -> str:
         "after a sharp rally": move > SHARP_ATRS * price.atr,
         "after a sharp drop": move < -SHARP_ATRS * price.atr,
     }
-    texts = [part.text[:HEADLINE_CHARS] for part in text_parts(desk, price.instrument)[:HEADLINES]]
+    headlines = HEADLINES if desk.book.shows("texts") else 0
+    texts = [text[:HEADLINE_CHARS] for text in newest_texts(desk, price.instrument)[:headlines]]
     return "\n".join([f"The market is {', '.join([regime, *filter(traits.get, traits)])}.", *texts])
 
 

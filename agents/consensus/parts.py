@@ -12,16 +12,22 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import row_id
 from quorum.agents.common.position import sign
 from quorum.agents.consensus.chart import Chart, candles_of, latest
+from quorum.agents.consensus.figures import year_before
+from quorum.agents.consensus.market import returns_of
 from quorum.agents.consensus.slots import Source, value_on
+from quorum.agents.consensus.stories import stories_of
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.ingestion.text_window import text_parts, tone
+from quorum.agents.ingestion.text_window import tone
 from quorum.agents.memory.recall import with_similar_trades
 from quorum.agents.series import bars as b
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.control import Reading
+from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, VerdictGiven
 from quorum.schemas.fields import as_name
 from quorum.schemas.prompts import mask_factors
+from quorum.schemas.zones import DAY_S
 
 VOTES_SHOWN = 8
 """Number of a model's earlier votes on an instrument that it sees."""
@@ -29,10 +35,10 @@ _SIDES = {1: "long", -1: "short", 0: "flat"}
 
 
 def parts_of(desk: Desk, holding: Holding) -> tuple[PricePart, *tuple[PromptPart, ...]]:
-    """Return an instrument's parts, and note that it has been asked about."""
-    price = _price(desk, holding)
-    desk.voting.questions.asked[holding.name] = price.observed_at, price.close
-    others = [*_for_slots(desk, holding, price), *text_parts(desk, holding.name)]
+    """Return an instrument's parts: its price first, and its stories last."""
+    stories, left_out = stories_of(desk, holding)
+    price = replace(_price(desk, holding), texts_left_out=left_out)
+    others = [*_for_slots(desk, holding, price), *stories]
     return price, *others
 
 
@@ -74,6 +80,10 @@ def _for_slots(desk: Desk, holding: Holding, price: PricePart) -> Iterator[Promp
         of = holding if source.instrument is None else desk.listed[source.instrument]
         if part := _published(desk, source, of) if source.series else _from_candles(desk, source, of):
             yield part
+    if "market" in chart.slots and (returns := returns_of(desk, holding, price)):
+        yield returns
+    if desk.series or desk.voting.readings:
+        yield from _figures(desk, holding)
     if "account" in chart.slots:
         yield _account(desk, holding.trading, price)
     if "votes" in chart.slots:
@@ -84,6 +94,15 @@ def _for_slots(desk: Desk, holding: Holding, price: PricePart) -> Iterator[Promp
 def _terms(desk: Desk, holding: Holding, slots: frozenset[str]) -> dict[str, Any]:
     book, features = desk.book, desk.book.features
     terms: dict[str, Any] = {}
+    if holding.instrument.name and slots and ("name" in slots or book.analysts.mask):  # the mask removes it from texts
+        terms["name"] = as_name(holding.instrument.name)
+    minute = desk.now - desk.now % NS_PER_MIN  # live, a question is a moment later than in its replay
+    opens_in = holding.calendar.opens_at(minute) - minute if holding.calendar else 0
+    if "time" in slots:
+        zone = book.calendars[holding.instrument.calendar].zone if holding.calendar else "UTC"
+        terms |= {"asked_at": minute, "opens_in_min": opens_in // NS_PER_MIN, "zone": zone}
+    elif slots and opens_in:
+        terms["asked_at"] = minute
     if "indicators" in slots:
         terms |= {
             "bar_s": features.bar_s,
@@ -127,6 +146,7 @@ def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart |
         value = value_on(source.indicator, candles, source.bar_s)
         return ValuePart(cites=cites, observed_at=seen_at, slot=source.slot, value=value, masked=masked)
     first, high, low, close, volume, times = map(tuple, (candles.T + 0.0).tolist())
+    has_dates = source.bar_s >= DAY_S and "time" in desk.derived(Chart).slots
     return CandlesPart(
         cites=cites,
         observed_at=seen_at,
@@ -135,6 +155,7 @@ def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart |
         bar_s=source.bar_s,
         last_price=holding.market.price,
         opened_s=tuple(map(int, times)),
+        days=_trading_days(holding, [each.start for each in shown]) if has_dates else (),
         open=first,
         high=high,
         low=low,
@@ -144,11 +165,28 @@ def _from_candles(desk: Desk, source: Source, holding: Holding) -> CandlesPart |
     )
 
 
+def _trading_days(holding: Holding, starts_s: list[int]) -> tuple[int, ...]:
+    """Return the trading day that each bar begins with, in days since 1970."""
+    starts = np.array(starts_s, np.int64) * NS_PER_S
+    if calendar := holding.calendar:
+        starts = calendar.days.take(calendar.day_closes.searchsorted(starts, "right"), mode="clip")
+    return tuple((starts // NS_PER_DAY).tolist())
+
+
+def _cited(reading: Reading) -> dict[str, Any]:
+    cites = as_name(f"{reading.key}/{reading.name}/{reading.about}/{reading.observed_at}")  # its id, if it was imported
+    return {"cites": cites, "observed_at": reading.observed_at, "about": reading.about, "value": reading.value}
+
+
 def _published(desk: Desk, source: Source, holding: Holding) -> ValuePart | None:
-    if not (found := latest(desk, holding, source.series)):
-        return None
-    cites = as_name(f"{found.key}/{found.name}/{found.about}/{found.observed_at}")  # its id, if it was imported
-    return ValuePart(cites=cites, observed_at=found.observed_at, slot=source.slot, value=found.value, about=found.about)
+    found = latest(desk, holding, source.series)
+    return ValuePart(slot=source.slot, **_cited(found[-1])) if found else None
+
+
+def _figures(desk: Desk, holding: Holding) -> Iterator[FigurePart]:
+    for name, (label, period) in desk.derived(Chart).figures.items():
+        if found := latest(desk, holding, name):
+            yield FigurePart(label=label, period=period, year_before=year_before(found), **_cited(found[-1]))
 
 
 def _account(desk: Desk, holding: Holding, price: PricePart) -> AccountPart:

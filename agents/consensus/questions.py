@@ -1,4 +1,4 @@
-"""Decides when to ask the models, and what: at a fixed interval, and at once on vetted news.
+"""Decides when to ask the models, and what: on a `schedule`, and at once on vetted news.
 
 A new question about an instrument waits until the last one of its kind can no longer be answered. Questions consist of
 typed parts that cite the events they reflect. By default they contain nothing about the portfolio, so a what-if run
@@ -8,23 +8,24 @@ with other limits finds the same recorded answers. `Book.questions_depend_on_tra
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import accumulate
 from typing import Literal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.bars import BAR_POLL_NS, LATE_BAR_S
+from quorum.agents.common.bars import BAR_POLL_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus.asking import ask
 from quorum.agents.consensus.documents import search
 from quorum.agents.consensus.parts import parts_of
 from quorum.agents.consensus.prompt import digest_of, instruction_of
+from quorum.agents.consensus.schedule import next_question
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.ingestion.corporate_actions import is_delisted
 from quorum.agents.ingestion.late_bars import is_bar_due
-from quorum.agents.ingestion.text_window import concerned
+from quorum.agents.ingestion.text_window import concerned, mark_read
 from quorum.agents.memory.recall import is_unfamiliar
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, derived_id
+from quorum.agents.state.voting import Schedule
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.control import AnalysisRequested, clock_id
@@ -34,8 +35,10 @@ from quorum.schemas.events.verdicts import (
     PORTFOLIO,
     PROMPT_VERSION,
     InstructionPart,
+    PricePart,
     PromptPart,
     QuestionAsked,
+    TextPart,
 )
 from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
@@ -44,9 +47,26 @@ Trigger = Literal["cadence", "news", "request"]
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Restart the schedule if its interval has changed, or if the book has only now begun to ask models."""
-    if before.analysts.every_min != desk.book.analysts.every_min or not (before.asked and desk.book.asked):
-        desk.voting.questions.due, desk.voting.questions.next_at = NEVER, 0
+    """Restart the schedule if its times have changed, or if the book has only now begun to ask models."""
+    state = desk.voting.questions
+    if _timing(before) != _timing(desk.book):
+        state.schedules = {}
+    state.schedules = {name: each for name, each in state.schedules.items() if name in desk.derived(_markets)}
+    if len(state.schedules) < len(desk.derived(_markets)):
+        state.due = NEVER
+
+
+def _timing(book: Book) -> tuple[object, ...]:
+    before_opens = book.calendars and (book.calendars, book.analysts.deadline_s, book.execution.at)
+    return bool(book.asked), book.analysts.every_min, before_opens
+
+
+def _markets(desk: Desk) -> dict[str, list[str]]:
+    """Return the instruments by the name of their calendar."""
+    markets: dict[str, list[str]] = {}
+    for each in desk.book.instruments:
+        markets.setdefault(each.calendar, []).append(each.id)
+    return markets
 
 
 def _times(desk: Desk) -> tuple[int, int]:
@@ -62,43 +82,47 @@ def _instruction(desk: Desk) -> InstructionPart:
 
 
 def ask_on_schedule(desk: Desk) -> None:
-    """Ask at each boundary of the interval about every instrument with new market data since its last question.
+    """Ask about the instruments of each market whose time has come, unless their prices have stopped.
 
     A live bar arrives just after its end, and one of ticks closes with the next tick. Its question waits for it,
     unless it could then not be answered before the next. Nothing is asked while the book catches up: answers cost
     money, and no position may be opened on them.
     """
-    state, now, (every, deadline) = desk.voting.questions, desk.now, _times(desk)
+    state, now, markets = desk.voting.questions, desk.now, desk.derived(_markets)
     if state.due == NEVER:
-        state.due = _before_opens(desk, (now // every + 1) * every)
+        for market, (first, *_) in markets.items():
+            next_at = next_question(desk.book, desk.holdings[first].calendar, now + 1)
+            state.schedules.setdefault(market, Schedule(next_at))
+        state.due = now
     state.due = max(state.due, desk.breakers.catching_up_until)
     if now < state.due:
         return
-    if now < state.next_at:
-        due, next_at = [desk.holdings[key] for key in state.awaited if key in desk.holdings], state.next_at
-    else:
-        due, next_at = desk.listed, _before_opens(desk, max(now // every + 1, -(-(now + deadline) // every)) * every)
-    can_wait = now + BAR_POLL_NS + deadline <= next_at
+    due = [each for market, names in markets.items() for each in _take_due(desk, state.schedules[market], names)]
+    state.due = min(now + BAR_POLL_NS if each.awaited else each.next_at for each in state.schedules.values())
+    _ask(desk, [each for each in due if _has_fresh_price(desk, each)], "cadence")
+
+
+def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]:
+    """Advance a market's schedule, and return its instruments that are due and wait for no bar."""
+    now, (_, deadline) = desk.now, _times(desk)
+    if now >= schedule.next_at:
+        schedule.awaited, schedule.last_at = names, schedule.next_at
+        schedule.next_at = next_question(desk.book, desk.holdings[names[0]].calendar, now + deadline)
+    due = [desk.holdings[name] for name in schedule.awaited if name in desk.holdings]
+    can_wait = now + BAR_POLL_NS + deadline <= schedule.next_at
     late = {each.name: None for each in due if can_wait and is_bar_due(desk, each) and _is_voted_on(desk, each)}
     late = {each.name: None for each in due} if late and desk.book.votes_on_weights else late
-    state.awaited = [*late]
-    state.due, state.next_at = (now + BAR_POLL_NS, next_at) if late else (next_at, 0)
-    fresh = [each for each in due if each.market.seen_at > state.asked.get(each.name, (0, 0.0))[0]]
-    _ask(desk, [each for each in fresh if each.name not in late], "cadence")
+    schedule.awaited = [*late]
+    return [each for each in due if each.name not in late]
 
 
-def _before_opens(desk: Desk, boundary: int) -> int:
-    """Return when to ask next: at `boundary`, or a minute after a daily close if the vote would miss the next open.
-
-    Tokyo opens at midnight UTC, and Sydney and Chicago's futures before it.
-    """
-    due, wait, (every, deadline) = boundary, LATE_BAR_S * NS_PER_S, _times(desk)
-    if desk.bar_s == DAY_S and every <= NS_PER_DAY:
-        for calendar in filter(None, dict.fromkeys(each.calendar for each in desk.listed)):
-            close = calendar.next_close(desk.now - wait)
-            if calendar.opens_at(close) <= boundary + deadline:
-                due = min(due, close + wait)
-    return due
+def _has_fresh_price(desk: Desk, holding: Holding) -> bool:
+    """Return whether an instrument has had a price since its last question, or in the last bar before its close."""
+    seen_at, calendar = holding.market.seen_at, holding.calendar
+    if seen_at > desk.voting.questions.asked.get(holding.name, (0, 0.0))[0]:
+        return True
+    is_closed = calendar is not None and not calendar.closes_at(desk.now)
+    return is_closed and desk.bar_s <= DAY_S and holding.clock.age(seen_at, desk.now) < desk.bar_s * NS_PER_S
 
 
 def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
@@ -117,13 +141,12 @@ def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
 
 def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
     """Ask the voters without a vote. The book's own questions stay as they would have been."""
-    state, holding, models = desk.voting.questions, desk.holdings.get(event.instrument), desk.book.analysts.models
+    holding, models = desk.holdings.get(event.instrument), desk.book.analysts.models
     if not (models and holding and _is_voted_on(desk, holding)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")
         return
-    key, noted = PORTFOLIO if desk.book.votes_on_weights else event.instrument, dict(state.asked)
+    key = PORTFOLIO if desk.book.votes_on_weights else event.instrument
     parts = _parts_of_all(desk) if key == PORTFOLIO else parts_of(desk, holding)
-    state.asked = noted
     draft = replace(_draft(desk, key, parts, "request"), models=models, shadows=models)
     _search_or_ask(desk, replace(draft, question=ANALYSIS + draft.question, deadline_at=desk.now + _times(desk)[1]))
 
@@ -146,12 +169,23 @@ def _ask(desk: Desk, due: list[Holding], trigger: Trigger) -> None:
             _ask_about_one(desk, holding, trigger)
     elif due and desk.now >= state.answerable_until:
         state.answerable_until, state.news_asked_at = desk.now + _times(desk)[1], dict.fromkeys(desk.holdings, desk.now)
-        _search_or_ask(desk, _draft(desk, PORTFOLIO, _parts_of_all(desk), trigger))
+        draft = _draft(desk, PORTFOLIO, _parts_of_all(desk), trigger)
+        _note_asked(desk, draft)
+        _search_or_ask(desk, draft)
+
+
+def _note_asked(desk: Desk, draft: QuestionAsked) -> None:
+    """Note the prices and the texts from which the next question counts."""
+    for part in draft.prompt:
+        if type(part) is PricePart:
+            desk.voting.questions.asked[part.instrument] = part.observed_at, part.close
+            mark_read(desk, part.instrument)
 
 
 def _ask_about_one(desk: Desk, holding: Holding, trigger: Trigger) -> None:
     key = holding.name
     draft = _draft(desk, key, parts_of(desk, holding), trigger)
+    _note_asked(desk, draft)
     if desk.book.spares_questions and is_unfamiliar(desk, holding):
         about = {"instrument": key, "question": draft.question, "spared": desk.book.asked}
         desk.emit(QuestionScreened, key, desk.cause, model="", confidence=0.0, **about)
@@ -166,9 +200,12 @@ def _parts_of_all(desk: Desk) -> list[PromptPart]:
     parts, most = list[PromptPart](), (MAX_PARTS - 1) // len(universe)
     for holding in universe:
         price, *rest = parts_of(desk, holding)
-        own = [replace(price, shortable=holding.instrument.shortable), *rest][:most]
-        sizes = accumulate(len(encode_lines([part])) for part in own)
-        parts += [part for part, size in zip(own, sizes, strict=True) if size <= room]
+        price = replace(price, shortable=holding.instrument.shortable)
+        while rest and (len(rest) >= most or len(encode_lines([price, *rest])) > room):
+            if isinstance(cut := rest.pop(), TextPart) and not cut.is_old:
+                price = replace(price, texts_left_out=price.texts_left_out + 1 + cut.retellings)
+        if len(encode_lines([price])) <= room:
+            parts += [price, *rest][:most]
     return parts
 
 

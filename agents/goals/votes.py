@@ -65,23 +65,41 @@ def allows_entry(desk: Desk, holding: Holding, side: int) -> bool:
     return vote is not None and SIDES[vote.action] == side != holding.lead.signal.spent_side
 
 
+def _waits(desk: Desk, holding: Holding) -> bool:
+    return desk.book.waits_for_votes and not (holding.goal.request or (holding.trade and holding.trade.rolled))
+
+
+def _stale_at(desk: Desk, lead: Holding) -> int:
+    return lead.clock.after(lead.market.priced_at, (desk.limits.max_price_age_s - 1) * NS_PER_S)
+
+
+def question_before_open(desk: Desk, holding: Holding) -> int:
+    """Return the time of the question that an entry waits for while its market is closed; 0 if there is none."""
+    lead = holding.lead
+    schedule = desk.voting.questions.schedules.get(lead.instrument.calendar)
+    if not (schedule and lead.calendar and _waits(desk, holding)):
+        return 0
+    until = min(lead.calendar.opens_at(desk.now), _stale_at(desk, lead))
+    return schedule.next_at if desk.now < schedule.next_at < until else 0
+
+
 def awaited_until(desk: Desk, holding: Holding) -> int:
     """Return until when an entry at the market waits for the vote on its bar; 0 if it does not.
 
     A veto would come too late to cancel it. It waits no longer than its price stays fresh.
     """
-    if not desk.book.waits_for_votes or holding.goal.request or (holding.trade and holding.trade.rolled):
+    schedule = desk.voting.questions.schedules.get(holding.lead.instrument.calendar)
+    if not (schedule and _waits(desk, holding)):
         return 0
     state, lead, settings, now = desk.voting, holding.lead, desk.book.analysts, desk.now
     searched = (each.draft for each in state.documents.open.values())
     questions = chain[OpenQuestion | QuestionAsked](
         state.consensus.open.values(), state.screen.asked.values(), searched
     )
-    if lead.name not in state.questions.awaited and all(each.instrument != lead.name for each in questions):
+    if lead.name not in schedule.awaited and all(each.instrument != lead.name for each in questions):
         return 0
-    asked_at = now - min(now % (settings.every_min * NS_PER_MIN), now % (desk.bar_s * NS_PER_S))
-    stale_at = now + (desk.limits.max_price_age_s - 1) * NS_PER_S - lead.clock.age(lead.market.priced_at, now)
-    until = min(asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S, stale_at)
+    asked_at = max(schedule.last_at, now - min(now % (settings.every_min * NS_PER_MIN), now % (desk.bar_s * NS_PER_S)))
+    until = min(asked_at + grace_ns(desk.bar_s) + settings.deadline_s * NS_PER_S, _stale_at(desk, lead))
     return until if now < until else 0
 
 

@@ -4,17 +4,26 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection
+from functools import lru_cache
 from math import fsum
 
 from quorum.agents.common.calendar import Clock
 from quorum.agents.desk import Desk
-from quorum.agents.state.texts import SeenText, Tone
+from quorum.agents.state.texts import Bookmark, ComparedText, SeenText, Tone
 from quorum.agents.text.disguise import cleaned
+from quorum.agents.text.gist import differ, gist_of
+from quorum.agents.text.similarity import similar
 from quorum.schemas.base import MARKET, NS_PER_MIN, Event, by_text_key
 from quorum.schemas.events.decisions import NewsVetted
-from quorum.schemas.events.verdicts import TextPart
+from quorum.schemas.events.texts import NewsPublished
 
 MAX_TEXTS = 512
+TEXTS_PER_INSTRUMENT, MOST_TEXTS = 32, 4_096
+"""A book with many instruments keeps the wording of more than `MAX_TEXTS`."""
+SAME_STORY_PCT = 75
+"""Similarity in meaning from which two headlines tell one story, unless they differ in stance, names or numbers."""
+STORIES_COMPARED = 64
+_gist_of = lru_cache(MOST_TEXTS)(gist_of)
 
 
 def _named(desk: Desk) -> dict[str, dict[str, int]]:
@@ -30,34 +39,96 @@ def concerned(desk: Desk, key: str) -> Collection[str]:
     return desk.derived(_named).get(key) or desk.holdings
 
 
-def _is_too_old(desk: Desk, observed_at: int) -> bool:
-    window = desk.book.text.window_min * NS_PER_MIN
+def is_foreign(desk: Desk, key: str) -> bool:
+    """Return whether a text's key is neither one of the book's instruments nor the market."""
+    return key != MARKET and key not in desk.derived(_named)
+
+
+def unread_min(desk: Desk) -> int:
+    """Return how long a text waits for its first question, in trading minutes. It outlasts one that is missed."""
+    return max(desk.book.text.window_min, 2 * desk.book.analysts.every_min)
+
+
+def _is_too_old(desk: Desk, observed_at: int, minutes: int) -> bool:
+    window = minutes * NS_PER_MIN
     return all(clock.age(observed_at, desk.now) > window for clock in desk.derived(_clocks))
 
 
 def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
     """Keep a text, so that questions can quote it once it is vetted."""
     texts = desk.texts.quoted
-    while texts and _is_too_old(desk, texts[0].observed_at):
+    while texts and _is_too_old(desk, texts[0].observed_at, unread_min(desk)):
         texts.pop(0)
-    if len(texts) >= MAX_TEXTS:  # a flood about one symbol must not displace the news of another
+    room = min(max(MAX_TEXTS, TEXTS_PER_INSTRUMENT * len(desk.listed)), MOST_TEXTS)
+    if len(texts) >= room:  # a flood about one symbol must not displace the news of another
         keys = [each.key for each in texts]
         [(busiest, _)] = Counter(keys).most_common(1)
         del texts[keys.index(busiest)]
-    cut = cleaned(text)[: desk.book.text.max_chars]
-    texts.append(SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut))
+    title = event.title if isinstance(event, NewsPublished) else ""
+    cut = cleaned(title if text == f"{title}. {title}" else text)[: desk.book.text.max_chars]
+    seen = SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut)
+    seen.title_chars = len(cleaned(title))
+    _mark_unread(desk, seen)
+    texts.append(seen)
+
+
+def _mark_unread(desk: Desk, seen: SeenText) -> None:
+    """Make a text new to the next question about each instrument, which must then show it or count it."""
+    for name in concerned(desk, seen.key):
+        bookmark = desk.texts.bookmarks.setdefault(name, Bookmark())
+        if seen.number <= bookmark.number:
+            bookmark.unread += 1
+    seen.number = desk.texts.numbered = desk.texts.numbered + 1
+
+
+def mark_read(desk: Desk, instrument: str) -> None:
+    """Note that a question about an instrument has shown or counted all texts so far."""
+    desk.texts.bookmarks[instrument] = Bookmark(desk.texts.numbered)
 
 
 def include(desk: Desk, event: NewsVetted) -> None:
     """Count a vetted text towards the tone, and quote it from now on."""
     tones, weight = desk.texts.tones, desk.book.text.source_weights.get(event.source.casefold(), 1.0)
     tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
-    while tones and (_is_too_old(desk, tones[0].observed_at) or len(tones) > MAX_TEXTS):
+    while tones and (_is_too_old(desk, tones[0].observed_at, desk.book.text.window_min) or len(tones) > MAX_TEXTS):
         tones.pop(0)
     for seen in reversed(desk.texts.quoted):
         if seen.id == (event.text or event.cause):
-            seen.vetted, seen.sentiment = True, event.sentiment
+            if event.text:  # it has waited
+                _mark_unread(desk, seen)
+            seen.vetted, seen.sentiment, seen.story = True, event.sentiment, _story_of(desk, seen)
             break
+
+
+def _story_of(desk: Desk, new: SeenText) -> int:
+    """Return the story that an article retells, or else its own number. Every post is an opinion of its own."""
+    if not new.title_chars:
+        return new.number
+    firsts = [x for x in desk.texts.quoted if x.key == new.key and x.vetted and x.title_chars and x.story == x.number]
+    if not (firsts := firsts[-STORIES_COMPARED:]):
+        return new.number
+    own, *gists = (_gist_of(each.headline) for each in (new, *firsts))
+    alike = similar(own.vector, [each.vector for each in gists], SAME_STORY_PCT)
+    for first, gist, is_alike in zip(firsts, gists, alike, strict=True):
+        is_column = first.source == new.source and gist == own  # a standing title, such as "Morning briefing"
+        if is_alike and own.is_complete and gist.is_complete and not (is_column or differ(gist, own, by_numbers=True)):
+            return first.story
+    return new.number
+
+
+def exclude(desk: Desk, entry: ComparedText) -> None:
+    """Undo `include` for a text that was vetted when it came."""
+    tones, own = desk.texts.tones, (entry.observed_at, entry.key, entry.sentiment)
+    if found := next((each for each in tones if (each.observed_at, each.key, each.score) == own), None):
+        tones.remove(found)
+    unquote(desk, entry.id)
+
+
+def unquote(desk: Desk, text: str) -> None:
+    """Stop quoting the text with this id."""
+    for seen in desk.texts.quoted:
+        if seen.id == text:
+            seen.vetted = False
 
 
 def tone(desk: Desk, instrument: str) -> tuple[int, float]:
@@ -80,34 +151,8 @@ def tone(desk: Desk, instrument: str) -> tuple[int, float]:
     return len(weights), fsum(scores) / whole if whole else 0.0
 
 
-def text_parts(desk: Desk, instrument: str) -> list[TextPart]:
-    """Return the newest vetted texts about an instrument, newest first.
-
-    Texts under keys that the book does not know get more than half of the places only if these would stay empty.
-    """
+def newest_texts(desk: Desk, instrument: str) -> list[str]:
+    """Return the wording of up to `max_texts` vetted texts about an instrument within the window, newest first."""
     clock, window = desk.holdings[instrument].clock, desk.book.text.window_min * NS_PER_MIN
-    prompt = desk.book.analysts.prompt
-    most = 0 if prompt and "texts" not in prompt.shows else desk.book.text.max_texts
-    parts: list[TextPart] = []
-    others: list[TextPart] = []
-    for t in reversed(desk.texts.quoted):
-        if (is_full := len(parts) == most) and len(others) <= most // 2:
-            break
-        about = "" if t.key == MARKET or t.key in desk.derived(_named) else t.key
-        if is_full and about:
-            continue
-        if t.vetted and instrument in concerned(desk, t.key) and clock.age(t.observed_at, desk.now) <= window:
-            part = TextPart(
-                cites=t.id,
-                observed_at=t.observed_at,
-                source=t.source,
-                text=t.text,
-                sentiment=t.sentiment,
-                about=about,
-            )
-            parts.append(part)
-            if about:
-                others.append(part)
-            elif is_full:
-                parts.remove(others.pop())
-    return parts
+    own = (each for each in reversed(desk.texts.quoted) if each.vetted and instrument in concerned(desk, each.key))
+    return [each.text for each in own if clock.age(each.observed_at, desk.now) <= window][: desk.book.text.max_texts]

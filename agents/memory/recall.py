@@ -9,7 +9,7 @@ from quorum.agents.common.rejections import Denial
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.votes import vote_on
 from quorum.agents.ingestion.indicators import regime_of
-from quorum.agents.ingestion.text_window import text_parts, tone
+from quorum.agents.ingestion.text_window import newest_texts, tone
 from quorum.agents.memory.conditions import conditions_of
 from quorum.agents.memory.history import History
 from quorum.agents.memory.search import matches
@@ -35,7 +35,7 @@ def _history(desk: Desk) -> History:
 def situation_now(desk: Desk, holding: Holding, side: int) -> Situation:
     """Return the situation of an entry."""
     name, market, now = holding.lead.name, holding.lead.market, desk.now
-    vote, regime, texts = vote_on(desk, holding), regime_of(market), [part.text for part in text_parts(desk, name)]
+    vote, regime, texts = vote_on(desk, holding), regime_of(market), newest_texts(desk, name)
     return Situation(
         regime=regime,
         hour=now % NS_PER_DAY * 24 // NS_PER_DAY,

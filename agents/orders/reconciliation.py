@@ -173,6 +173,9 @@ def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:
 
 def _has_vote(desk: Desk, holding: Holding, entry: Missing) -> bool:
     """Return whether the vote allows an entry now. If not, arrange to look again when that may have changed."""
+    if entry.leg is holding.goal.now and (asked_at := votes.question_before_open(desk, holding)):
+        desk.wake(asked_at, holding)  # not postponed, or a portfolio's entries in other markets would miss their open
+        return False
     if entry.leg is holding.goal.now and (until := votes.awaited_until(desk, holding)):
         desk.postponed[holding.name] = None
         desk.wake(until, holding)

@@ -33,6 +33,25 @@ class ComparedText(msgspec.Struct, kw_only=True):
     expires_at: int = 0
 
 
+class DoubtedMove(NamedTuple):
+    """A move that a text claims, and that prices have not shown so far."""
+
+    instrument: str
+    claimed_at: int
+    words: str
+    side: int
+    """1 for a rise, -1 for a fall."""
+    needed_pct: float
+
+
+class UnpricedText(NamedTuple):
+    """A text that was vetted before the book had the prices to check its claim."""
+
+    entry: ComparedText
+    excerpt: str
+    move: DoubtedMove
+
+
 class Tone(NamedTuple):
     """The sentiment of a vetted text, and the weight of its source."""
 
@@ -52,6 +71,24 @@ class SeenText(msgspec.Struct, kw_only=True):
     text: str
     sentiment: float = 0.0
     vetted: bool = False
+    number: int = 0
+    """Its place among all texts, from 1. One that had to wait gets a new place when it is vetted."""
+    title_chars: int = 0
+    """Length of the headline that it begins with; 0 for a post."""
+    story: int = 0
+    """Once it is vetted: the `number` of the first text with the same story."""
+
+    @property
+    def headline(self) -> str:
+        """An article's title; empty for a post."""
+        return self.text[: self.title_chars]
+
+
+class Bookmark(msgspec.Struct):
+    """The `number` of the last text before an instrument's last question, and how many about it have come since."""
+
+    number: int = 0
+    unread: int = 0
 
 
 class Texts(msgspec.Struct, kw_only=True):
@@ -64,10 +101,15 @@ class Texts(msgspec.Struct, kw_only=True):
     tones: list[Tone] = []
     """Of the vetted texts within the window, oldest first."""
     quoted: list[SeenText] = []
-    """In a book with voters: the wording of the texts within the window, oldest first."""
+    """In a book with voters: the wording of the texts that a question may still show, oldest first."""
+    numbered: int = 0
+    """The last `SeenText.number`."""
+    bookmarks: dict[str, Bookmark] = {}
+    """By instrument."""
     vetted: list[ComparedText] = msgspec.field(default_factory=list)
     """Vetted texts, oldest first; empty if the book compares only words."""
     waiting: dict[str, ComparedText] = msgspec.field(default_factory=dict)
     """Waiting texts by id, oldest first."""
+    unpriced: list[UnpricedText] = []
     names: dict[str, str] = msgspec.field(default_factory=dict)
     """Skeleton of each vetted source's name to the name, if the book does not list its sources."""

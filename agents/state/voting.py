@@ -31,17 +31,24 @@ FRESH_NS = NS_PER_MIN
 """Age up to which a prediction starts at the last price. After that, news may have moved the market."""
 
 
+class Schedule(msgspec.Struct):
+    """The scheduled questions about the instruments that share a calendar."""
+
+    next_at: int
+    last_at: int = 0
+    awaited: list[str] = []
+    """Instruments whose question waits for the bar that has just ended."""
+
+
 class QuestionsState(Timed, kw_only=True):
-    """`due` is the time of the next scheduled question."""
+    """`due` is the time of the next scheduled question, or of the next look for a bar that one waits for."""
 
     asked: dict[str, tuple[int, float]] = {}
     """By instrument, the last price at its last question, after its time. Only newer data leads to a new question."""
     news_asked_at: dict[str, int] = {}
     """Time of the last question on news, by instrument."""
-    awaited: list[str] = []
-    """Instruments whose question waits for the bar that has just ended. `due` is then when to look for it again."""
-    next_at: int = 0
-    """While any wait: the time of the next scheduled question."""
+    schedules: dict[str, Schedule] = {}
+    """By the calendar's name."""
     answerable_until: int = 0
     """Deadline of the last question about the portfolio."""
     votes: dict[str, list[VotePart]] = {}
@@ -81,6 +88,12 @@ class ScreenState(Timed, kw_only=True):
     """Questions that the screening model has not answered yet, by question id."""
 
 
+class FirstRounds(Timed, kw_only=True):
+    """The questions that may get a second round, by id. `due` is when the next first round ends."""
+
+    asked: dict[str, QuestionAsked] = {}
+
+
 class OpenQuestion(msgspec.Struct, kw_only=True):
     """A question that is waiting for verdicts."""
 
@@ -98,6 +111,8 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
     """What splits since then have multiplied prices by."""
     universe: dict[str, bool] = {}
     """The instruments of a question about the portfolio, and whether each may be short."""
+    round: Literal["only", "first", "second"] = "only"
+    """A first round decides nothing. If no second follows, it becomes the only one."""
 
 
 class ConsensusState(Timed, kw_only=True):
@@ -170,17 +185,25 @@ class Voting(msgspec.Struct, kw_only=True):
     questions: QuestionsState = field(default_factory=QuestionsState)
     documents: DocumentsState = field(default_factory=DocumentsState)
     screen: ScreenState = field(default_factory=ScreenState)
+    first_rounds: FirstRounds = field(default_factory=FirstRounds)
     consensus: ConsensusState = field(default_factory=ConsensusState)
     outcomes: OutcomesState = field(default_factory=OutcomesState)
     candles: dict[str, dict[int, Candles]] = {}
     """Those that questions show, by instrument and by their length in s."""
-    readings: dict[str, Reading] = {}
-    """The published numbers that questions show, by `KEY/NAME`."""
+    readings: dict[str, list[Reading]] = {}
+    """The published numbers that questions show, by `KEY/NAME`, oldest first."""
 
     @property
     def due(self) -> int:
         """Time of the next clock tick that one of them needs."""
-        return min(self.questions.due, self.documents.due, self.screen.due, self.consensus.due, self.outcomes.due)
+        return min(
+            self.questions.due,
+            self.documents.due,
+            self.screen.due,
+            self.first_rounds.due,
+            self.consensus.due,
+            self.outcomes.due,
+        )
 
 
 def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int = 0) -> int:
@@ -196,7 +219,8 @@ def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int 
 def voting_setup(book: Book) -> tuple[object, ...]:
     """Return who votes in a book, and by which rules. If either changes, earlier votes no longer count."""
     method = msgspec.structs.replace(book.consensus, disagreement_alert_min=None)
-    return sorted(book.analysts.models), book.analysts.screen, method, book.votes_on_weights
+    without_news = sorted([name for name in book.analysts.models if "news" not in book.models[name].inputs])
+    return sorted(book.analysts.models), without_news, book.analysts.screen, method, book.votes_on_weights
 
 
 def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:

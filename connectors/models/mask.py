@@ -20,11 +20,12 @@ from msgspec.structs import replace
 from quorum.connectors.voters.portfolio import by_symbol
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
-from quorum.schemas.events.parts import AccountPart, CandlesPart, Passage, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import AccountPart, CandlesPart, Passage, ReturnsPart, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import (
     PORTFOLIO,
     InstructionPart,
+    OpinionPart,
     PricePart,
     PromptPart,
     Question,
@@ -32,6 +33,7 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_PRICE, MAX_TEXT_CHARS, MIN_PRICE
+from quorum.schemas.names import SPELLINGS, names_of
 from quorum.schemas.prompts import MASKED_LEVEL, mask_factors
 
 Q = TypeVar("Q", bound=Question)
@@ -47,14 +49,6 @@ NOTE = (
     " Volumes are scaled so that the mean of each table is 100."
 )
 ASSET, NAME, DATE, NUMBER, LINK = "ASSET", "NAME", "DATE", "NUMBER", "URL"
-_SPELLINGS = tuple(
-    group.split("/")
-    for group in (
-        "btc/xbt/bitcoin eth/ether/ethereum xrp/ripple sol/solana ada/cardano doge/dogecoin ltc/litecoin usdt/tether"
-        " avax/avalanche matic/polygon bnb/binance xmr/monero bch/bcash aapl/apple amzn/amazon msft/microsoft"
-        " tsla/tesla nvda/nvidia goog/googl/google intc/intel csco/cisco jpm/jpmorgan"
-    ).split()
-)
 _INSIDE_FROM = 7
 """A spelling of this length, or one without vowels, is also found inside a word: `BitcoinPrice`, `NewsBTC`."""
 _PAIR = r"(?:[-/]?(?i:usd[tc]?|eur|gbp|jpy|cny|perp))?"
@@ -101,7 +95,7 @@ def as_shown(request: Q) -> Q:
     """Return a request as an outside model may see it: without others' votes, and masked if it asks for that."""
     if request.instrument == PORTFOLIO and masked_close(request):
         single = [relabeled(as_shown(each), symbol, MASKED_AT) for symbol, each in by_symbol(request).items()]
-        parts = (single[0].prompt[0], *(part for each in single for part in each.prompt[1:]))
+        parts = (single[0].prompt[0], *(part for each in single for part in each.prompt[1:]), *_opinions(request))
         return replace(single[0], key=PORTFOLIO, instrument=PORTFOLIO, prompt=parts)
     if isinstance(request, VerdictRequested) and any(type(part) is VotePart for part in request.prompt):
         own = (part for part in request.prompt if type(part) is not VotePart or part.model == request.model)
@@ -118,25 +112,34 @@ def as_shown(request: Q) -> Q:
 
     def masked_quote(part: TextPart | Passage) -> PromptPart:
         part = replace(part, cites=NAME, source=f"{NAME} {sources.index(part.source) + 1}")
-        hide = partial(masked_text, part.text, request.instrument, instruction.mask_names)
+        hide = partial(masked_text, part.text, request.instrument, instruction.mask_names, called=called)
         if isinstance(part, Passage):  # its amounts are seldom prices
             return replace(part, title=NAME, text=hide(lambda _: None)[:MAX_NOTE_CHARS])
+        if part.last_headline:
+            headline = masked_text(part.last_headline, request.instrument, instruction.mask_names, rebased, called)
+            part = replace(part, last_headline=headline[:MAX_TEXT_CHARS])
         return replace(part, about=part.about and NAME, text=hide(rebased)[:MAX_TEXT_CHARS])
 
+    called = next((part.name for part in rest if type(part) is TermsPart), "")
     sources = list(dict.fromkeys(part.source for part in texts))
     prompt = (
         InstructionPart(text=f"{NOTE}\n\n{instruction.text}", sample=instruction.sample),
         _masked_price(price),
         *(replace(masked, cites=NAME) for part in rest if (masked := _masked(part, price))),
         *map(masked_quote, texts),
+        *_opinions(request),
     )
     return relabeled(replace(request, prompt=prompt), ASSET, MASKED_AT)
 
 
-def _masked(part: PromptPart, price: PricePart) -> TermsPart | VotePart | ValuePart | AccountPart | CandlesPart | None:
+def _masked(
+    part: PromptPart, price: PricePart
+) -> TermsPart | VotePart | ValuePart | AccountPart | CandlesPart | ReturnsPart | None:
     """Return a part with numbers under the mask; None for any that is not known to be safe."""
     match part:
-        case TermsPart() | VotePart():
+        case TermsPart() | ReturnsPart():
+            return replace(part, name="", zone="") if isinstance(part, TermsPart) else replace(part, market="")
+        case VotePart():
             return part
         case ValuePart(about=0):
             return replace(part, value=part.masked)
@@ -147,8 +150,20 @@ def _masked(part: PromptPart, price: PricePart) -> TermsPart | VotePart | ValueP
             level, size = mask_factors(part.last_price, part.volume)
             factors = {"open": level, "high": level, "low": level, "close": level, "volume": size}
             columns = {name: tuple(float(f"{x * by:.6g}") for x in getattr(part, name)) for name, by in factors.items()}
-            return replace(part, last_price=BASE, opened_s=(), **columns)  # holidays would give the date away
+            return replace(part, last_price=BASE, opened_s=(), days=(), **columns)  # holidays would give the date away
     return None
+
+
+def _opinions(request: Question) -> list[OpinionPart]:
+    """Return a masked question's opinions, with weights by symbol. Their reasons were written under the same mask."""
+    symbols = {each.instrument: symbol for symbol, each in by_symbol(request).items()}
+    return [
+        replace(
+            part, weights=part.weights and {symbols[key]: part.weights[key] for key in symbols if key in part.weights}
+        )
+        for part in request.prompt
+        if isinstance(part, OpinionPart)
+    ]
 
 
 def _masked_price(price: PricePart) -> PricePart:
@@ -175,9 +190,15 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
         if isinstance(part, PricePart):
             longs, shorts = tuple(map(trade, part.similar_longs)), tuple(map(trade, part.similar_shorts))
             part = replace(part, instrument=instrument, similar_longs=longs, similar_shorts=shorts)
+        elif isinstance(part, TermsPart) and part.asked_at:
+            part = replace(part, asked_at=part.asked_at + shift)
         elif isinstance(part, CandlesPart):
             part = replace(part, instrument=instrument if part.instrument == request.instrument else NAME)
-        return part if isinstance(part, InstructionPart) else replace(part, observed_at=part.observed_at + shift)
+        return (
+            part
+            if isinstance(part, InstructionPart | OpinionPart)
+            else replace(part, observed_at=part.observed_at + shift)
+        )
 
     return replace(
         request,
@@ -219,16 +240,17 @@ def _true_price(level: float | None, close: float) -> float | None:
     return price if MIN_PRICE <= price <= MAX_PRICE else None
 
 
-def masked_text(text: str, instrument: str, names: Sequence[str], rebased: Callable[[float], float | None]) -> str:
+def masked_text(
+    text: str, instrument: str, names: Sequence[str], rebased: Callable[[float], float | None], called: str = ""
+) -> str:
     """Return a text about an instrument without names, dates and amounts. Percentages and small counts stay.
 
     `names` are hidden too. `rebased` returns an amount on the question's scale, or None if it is no likely price.
+    `called` is the instrument's own name, if the book states it.
     """
-    ticker = base_of(instrument)
-    stem = ticker.lower().partition("-")[0].removesuffix("usdt").removesuffix("usd") or ticker.lower()
-    own = [word for group in _SPELLINGS if stem in group for word in group]
+    ticker, own = base_of(instrument), names_of(instrument, called)
     venue = venue_of(instrument)
-    others = [_spelled(word) for group in _SPELLINGS for word in group]
+    others = [_spelled(word) for group in SPELLINGS for word in group]
     text = _LINKS.sub(LINK, text)
     text = _replace(text, [f"(?i:{re.escape(name)})" for name in sorted(names, key=len, reverse=True)], NAME)
     text = _replace(text, [re.escape(ticker), rf"(?<=[$#])(?i:{re.escape(ticker)})", *map(_spelled, own)], ASSET)

@@ -3,16 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 
-from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, VotePart
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, Period, ReturnsPart, TermsPart, VotePart
 from quorum.schemas.events.verdicts import PricePart
-from quorum.schemas.zones import DAY_S
+from quorum.schemas.zones import DAY_S, zone_of
 
 _SCORED_DAYS = 7
 """The longest horizon: see `agents.consensus.outcomes`."""
 _UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
+_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
+_PERIODS: dict[Period, str] = {
+    "quarter": "Quarter to",
+    "year": "Year to",
+    "unstated": "Period of unknown length to",
+    "balance": "Balance sheet of",
+    "economy": "Economy on",
+}
 
 
 def number(value: float, digits: int = 6) -> str:
@@ -30,6 +39,46 @@ def age(at: int, now: int) -> str:
 def _length(seconds: int) -> str:
     name, size = next(unit for unit in _UNITS if seconds % unit[1] == 0)
     return f"{seconds // size} {name}{'' if seconds == size else 's'}"
+
+
+def _date(day: int) -> date:
+    return date(1970, 1, 1) + timedelta(day)
+
+
+def time(terms: TermsPart) -> Iterator[str]:
+    """Yield the market's local time unless it is masked, and when a closed market opens."""
+    if terms.zone:
+        local = datetime.fromtimestamp(terms.asked_at // NS_PER_S, zone_of(terms.zone))
+        yield f"Now: {_WEEKDAYS[local.weekday()]} {local:%Y-%m-%d %H:%M} ({terms.zone})"
+    if terms.opens_in_min:
+        yield f"The market opens in {_length(60 * terms.opens_in_min)}, and may open far from the last price."
+
+
+def market(part: ReturnsPart, name: str) -> Iterator[str]:
+    """Yield the instrument's returns beside the market's, which `name` stands for unless it is empty."""
+    which = f"the mean of {part.peers} other instruments" if part.peers else name
+    yield f"Its return beside the market's{f' ({which})' if which else ''}:"
+    for bars, own, other in zip(part.bars, part.own, part.of_market, strict=False):
+        yield f"Last {'bar' if bars == 1 else f'{bars} bars'}: {100 * own:+z.2f} %, market {100 * other:+z.2f} %"
+
+
+def _amount(value: float) -> str:
+    unit, size = next((each for each in ((" billion", 1e9), (" million", 1e6)) if abs(value) >= each[1]), ("", 1))
+    return number(value / size, 4) + unit
+
+
+def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
+    """Yield a line for the figures of each period and publication."""
+    lines: dict[str, list[str]] = {}
+    for each in parts:
+        period = f"{_PERIODS[each.period]} {_date(each.about // NS_PER_DAY)}"
+        before = "" if each.year_before is None else f" ({_amount(each.year_before)})"
+        figures = lines.setdefault(f"{period}, published {age(each.observed_at, now)} ago", [])
+        figures.append(f"{each.label} {_amount(each.value)}{before}")
+    if lines:
+        yield "Fundamentals as reported, not adjusted for later splits (in brackets: a year earlier):"
+    for heading, figures in lines.items():
+        yield f"{heading}: {', '.join(figures)}"
 
 
 def indicators(price: PricePart | None, terms: TermsPart) -> Iterator[str]:
@@ -86,12 +135,13 @@ def candles(part: CandlesPart, name: str) -> Iterator[str]:
         (each for each in ((" in millions", 1e6), (" in thousands", 1e3)) if most >= 10 * each[1]), ("", 1)
     )
     yield f"Candles of {_length(part.bar_s)}{name}, oldest first{'; the last is unfinished' * part.is_forming}:"
-    yield f"open,high,low,close{f',volume{unit}' if most else ''}"
+    yield f"{'date,' if part.days else ''}open,high,low,close{f',volume{unit}' if most else ''}"
     times = part.opened_s if part.bar_s < DAY_S else ()
     for n, (*prices, volume) in enumerate(zip(part.open, part.high, part.low, part.close, part.volume, strict=False)):
         if 0 < n < len(times) and (gap := times[n] - times[n - 1] - part.bar_s) > 0:
             yield f"(no prices for {age(0, gap * NS_PER_S)})"
-        yield ",".join(map(number, prices)) + (f",{number(volume / size, 3)}" if most else "")
+        day = [str(_date(each)) for each in part.days[n : n + 1]]
+        yield ",".join([*day, *map(number, prices)]) + (f",{number(volume / size, 3)}" if most else "")
 
 
 def account(part: AccountPart | None, price: PricePart | None) -> Iterator[str]:

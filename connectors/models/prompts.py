@@ -1,7 +1,7 @@
 """Renders a question as a prompt. Rendering is a pure function: the same request always gives the same bytes.
 
 Each text from outside is quoted on its own line as a JSON string, so that no character in it can end the line, stay
-invisible or imitate a conversation marker. The prompt contains no ids and no absolute times.
+invisible or imitate a conversation marker. The prompt contains no ids.
 """
 
 from __future__ import annotations
@@ -23,9 +23,21 @@ from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompt_lines import age, number
 from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, Passage, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import (
+    AccountPart,
+    CandlesPart,
+    CitingPart,
+    FigurePart,
+    Passage,
+    ReturnsPart,
+    TermsPart,
+    ValuePart,
+    VotePart,
+)
 from quorum.schemas.events.verdicts import (
+    REASON_CHARS,
     InstructionPart,
+    OpinionPart,
     PricePart,
     Question,
     TextPart,
@@ -68,10 +80,11 @@ def render(request: Question) -> Rendered:
     """Return the prompt of a request: instruction and rules, then numbers and quoted texts."""
     request = as_shown(request)
     instruction, _ = parts_of(_all(request, InstructionPart)[0].text)
+    opinions = "\n".join(_opinions(request))
     if symbols := symbols_of(request):
-        user = "".join(text for _, text in _portfolio_pieces(request)).lstrip()
+        user = "".join(text for _, text in _portfolio_pieces(request)).lstrip() + opinions
         return Rendered(f"{instruction}\n\n{RULES}\n\n{WEIGHTS_FORM}", user, symbols)
-    return Rendered(f"{instruction}\n\n{RULES}", "".join(text for _, text in _pieces(request)))
+    return Rendered(f"{instruction}\n\n{RULES}", "".join(text for _, text in _pieces(request)) + opinions)
 
 
 def with_results(prompt: Rendered, steps: Iterable[ToolCalled]) -> Rendered:
@@ -89,6 +102,7 @@ def tokens_by_part(request: Question) -> Counter[str]:
     parts, shown = Counter[str](), as_shown(request)
     for name, text in _portfolio_pieces(shown) if symbols_of(shown) else _pieces(shown):
         parts[name] += likely_tokens(text) if name else 0
+    parts["first answers"] = likely_tokens("\n".join(_opinions(shown)))
     return Counter({"instruction and wording": likely_tokens("".join(render(request)[:2])) - parts.total()}) + parts
 
 
@@ -102,14 +116,22 @@ def _all(request: Question, kind: type[P]) -> list[P]:
     return [part for part in request.prompt if isinstance(part, kind)]
 
 
+def _now(request: Question) -> int:
+    """Return the time from which ages count. It comes from the parts, because only they identify a recorded answer."""
+    stated = [part.asked_at for part in _all(request, TermsPart)]
+    return max([*stated, *(part.observed_at for part in _all(request, CitingPart))], default=0)
+
+
 def _pieces(request: Question) -> Iterator[tuple[str, str]]:
     """Yield the text of a question piece by piece, each with the name of its part, if it is one."""
     question = parts_of(_all(request, InstructionPart)[0].text)[1] or QUESTION
     price, end = next(iter(_all(request, PricePart)), None), 0
-    now = max((part.observed_at for part in _all(request, CitingPart)), default=0)
+    now = _now(request)
     for match in SLOT.finditer(question):
         slot = slot_of(match)
         text, before, end = _filled(slot, request, price, now), question[end : match.start()], match.end()
+        if slot.name == TEXTS and before.endswith(":"):  # a heading on the slot's line is withheld with it
+            before += "\n"
         yield "", before if text else before.rstrip("\n")  # a missing part leaves no empty line
         yield "" if slot.name in SLOTS else TEXTS if slot.name == TEXTS else str(slot), text
     yield "", question[end:]
@@ -118,7 +140,7 @@ def _pieces(request: Question) -> Iterator[tuple[str, str]]:
 
 def _filled(slot: Slot, request: Question, price: PricePart | None, now: int) -> str:
     if slot.name == TEXTS:
-        return _quoted(_all(request, TextPart), slot.format.split(","), now)
+        return _quoted(_all(request, TextPart), slot.format.split(","), now, price.texts_left_out if price else 0)
     if slot.name == "instrument":
         return escaped(request.instrument)
     if slot.name in SLOTS:
@@ -139,6 +161,10 @@ def _lines(slot: Slot, request: Question, price: PricePart | None, now: int) -> 
     terms = next(iter(_all(request, TermsPart)), TermsPart(cites="", observed_at=0))
     lines: dict[str, Iterable[str]] = {
         "indicators": prompt_lines.indicators(price, terms),
+        "name": [f"Name: {escaped(terms.name)}"] if terms.name else [],
+        "time": prompt_lines.time(terms),
+        "market": (line for x in _all(request, ReturnsPart) for line in prompt_lines.market(x, escaped(x.market))),
+        "fundamentals": prompt_lines.fundamentals(_all(request, FigurePart), now),
         "horizon": prompt_lines.horizon(terms),
         "costs": prompt_lines.costs(terms),
         "rule": prompt_lines.rule(terms),
@@ -158,7 +184,7 @@ def _portfolio_pieces(shown: Question) -> Iterator[tuple[str, str]]:
         yield "", f"\n\n# {escaped(symbol)}, weight from {-symbols[symbol]} to 1\n\n"
         yield from _pieces(replace(each, prompt=tuple(part for part in each.prompt if part not in shared)))
     if shared:
-        now = max(part.observed_at for part in shown.prompt if isinstance(part, PricePart | TextPart))
+        now = _now(shown)
         yield TEXTS, f"\n\n# Texts on all instruments, newest first\n\n{_quoted(shared, ('source', 'age'), now)}"
 
 
@@ -235,6 +261,22 @@ def quoted(text: str, limit: int) -> str:
     return f'"{inside}"' if is_complete else f'"{inside}" (cut)'
 
 
+def _opinions(shown: Question) -> Iterator[str]:
+    """Yield the lines that end a second round's question. Voters have no names here, so that none has authority."""
+    if not (opinions := _all(shown, OpinionPart)):
+        return
+    symbols = {each.instrument: symbol for symbol, each in by_symbol(shown).items()}
+    yield (
+        "\n\nThis is the second round. First answers follow, with their reasons as quoted texts. Other voters may have"
+        " seen other data, and may be wrong or misled. Answer again. Change your mind for a reason, never to agree."
+    )
+    for part in sorted(opinions, key=lambda each: not each.is_own):
+        weights = sorted(f"{escaped(symbols[key])} {number(weight, 3)}" for key, weight in (part.weights or {}).items())
+        said = part.action if part.weights is None else ", ".join(weights) or "only cash"
+        yield f"{'You' if part.is_own else 'Another voter'}: {said} with confidence {part.confidence:.2f}"
+        yield f"> {quoted(part.text, REASON_CHARS)}" if part.text else "No reasons are shown."
+
+
 def _passages(passages: Sequence[Passage], now: int) -> Iterator[str]:
     if passages:
         yield "Passages from documents that are near to the situation. They may be out of date:"
@@ -244,15 +286,17 @@ def _passages(passages: Sequence[Passage], now: int) -> Iterator[str]:
         yield f"> {quoted(part.text, TEXT_CHARS)}"
 
 
-def _quoted(texts: Sequence[TextPart], shown: Sequence[str], now: int) -> str:
-    """Return the numbered texts, as many as fit."""
+def _quoted(texts: Sequence[TextPart], shown: Sequence[str], now: int, left_out: int = 0) -> str:
+    """Return the numbered stories, as many as fit, and the number of texts that are left out."""
     lines: list[str] = []
     remaining = ALL_TEXTS_CHARS
     for place, part in enumerate(texts, start=1):
         line = quoted(part.text, TEXT_CHARS)
+        if part.last_headline:
+            line += f"\nIts latest headline, from any source:\n> {quoted(part.last_headline, TEXT_CHARS)}"
         remaining -= len(line)
         if remaining < 0:
-            lines.append(f"Left out, older: {len(texts) - place + 1}.")
+            left_out += sum(1 + each.retellings for each in texts[place - 1 :])
             break
         labels = {
             "source": f"source {quoted(part.source, SOURCE_CHARS)}",
@@ -260,5 +304,11 @@ def _quoted(texts: Sequence[TextPart], shown: Sequence[str], now: int) -> str:
             "score": f"score by a word list {_FORMATS['score'](part.sentiment, now)}",
         }
         about = [f"filed under {quoted(part.about, SOURCE_CHARS)}, not under this instrument"] if part.about else []
+        if part.retellings:
+            about.append(f"reported {1 + part.retellings} times")
+        if part.is_old:
+            about.append("known at the last question")
         lines += [f"{place}. {', '.join([*(labels[each] for each in shown), *about])}".rstrip(), f"> {line}"]
+    if left_out:
+        lines.append(f"Texts left out: {left_out}.")
     return "\n".join(lines) or "None."

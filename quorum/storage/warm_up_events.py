@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.periods import period_of_bars
 from quorum.agents.common.snapshot import pack
-from quorum.agents.consensus.chart import Chart, reading_in
+from quorum.agents.consensus.chart import Chart, readings_in
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.indicators import bars_needed
 from quorum.agents.series import bars as b
@@ -67,9 +67,9 @@ class History:
 
         Raises ValueError if an indicator fails on them.
         """
-        book, names = self._book, list(self._chart.series)
+        book, names = self._book, [*self._chart.series, *self._chart.figures]
         published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
-        names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])][:MAX_ITEMS]
+        names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])]
         events = [
             HistoryGiven(
                 id=f"{book.name}/history/{instrument.id}/{int(bars[-1, 0])}",
@@ -80,7 +80,9 @@ class History:
                 instrument=instrument.id,
                 interval_ns=book.features.bar_s * NS_PER_S,
                 bars=tuple(map(self._bar, bars[-self._sent :, 1:].tolist())),
-                readings=tuple(filter(None, (reading_in(published, name, k, instrument.id, now) for name in names))),
+                readings=tuple(x for name in names for x in readings_in(published, name, k, instrument.id, now))[
+                    :MAX_ITEMS
+                ],
             )
             for k, (instrument, bars) in enumerate(zip(book.instruments, found, strict=True))
             if len(bars)

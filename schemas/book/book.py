@@ -6,6 +6,7 @@ type of a setting defines its bounds (`schemas.book.settings`).
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -56,8 +57,13 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
+Source = Literal["alpaca", "finnhub", "gdelt", "edgar"]
 _ProperName = Annotated[
     str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)", description="a plain name of up to 64 characters")
+]
+_Date = Annotated[str, Meta(pattern=r"^(\d{4}-\d\d-\d\d)?$(?!\n)", description="a date such as 2025-03-01")]
+_FolderBelow = Annotated[
+    str, Meta(pattern=r"^(\w[\w.-]*(/\w[\w.-]*)*)?$(?!\n)", description="a folder below the book's, like cassettes/my")
 ]
 
 
@@ -89,15 +95,14 @@ class TextSettings(Section, frozen=True, kw_only=True):
     max_age_s: Seconds = 3600
     """Maximum age of a text when it is first observed, in seconds. Older texts are dropped as stale."""
     window_min: Minutes = 60
-    """How long a text appears in questions, in minutes."""
+    """How long a text is repeated in questions, in minutes of trading. It reaches the next question even after that."""
     max_texts: Annotated[int, within(0, 64)] = 8
-    """Maximum number of texts in a question; the newest are used. The instrument's own and those under `market` have
-    first claim to half of the places."""
+    """Maximum number of stories in a question. The most relevant are shown, and the other texts are counted."""
     max_chars: Annotated[int, within(40, 4_000)] = 400
     """Maximum length of each text in a question, in characters."""
-    crash_move_pct: Percent = 0.5
-    """Price move, in percent, that confirms a text's claim of a crash or surge: in the last bar, or the last 30 to
-    60."""
+    crash_move_pct: Percent | None = 2.0
+    """Move in the last day or two, in percent, that confirms a claim that an instrument's price crashes or surges. A
+    claim that states its size needs half of that size instead. Null checks no prices."""
     dedupe_hours: Hours = 24
     """How long repeats of a text are dropped, in hours."""
     source_weights: Annotated[
@@ -112,20 +117,14 @@ class TextSettings(Section, frozen=True, kw_only=True):
     """Similarity, in percent, from which a text is a duplicate of a recent one. 75 is a good value; with 0, only texts
     with the same words are."""
     corroborate_min: MinutesOrNone | None = None
-    """How long a claim (hack, ban, approval ...) waits for a second source from `sources`, in minutes. 0 requires none.
-    Null is `window_min` if `sources` lists two or more, otherwise 0."""
+    """How long a claim (hack, ban, approval ...) waits for a second source from `sources`, in minutes. 0 or null
+    requires none. This check holds much real news."""
     review_min: MinutesOrNone | None = None
     """How long a flagged text waits for a person, in minutes. 0 drops it. Null is `window_min`."""
     meaning_pct: Likeness = 0
     """Similarity in meaning, in percent, from which two headlines tell the same story. They must also have the same
     stance, names and numbers, and then count as a duplicate or as a second source. 60 is a good value; 0 compares only
     spelling."""
-
-    @property
-    def second_source_wait_min(self) -> int:
-        """How long a claim waits for a second source; by default not at all if there can be none."""
-        default = self.window_min if len(self.sources) > 1 else 0
-        return default if self.corroborate_min is None else self.corroborate_min
 
     @property
     def review_wait_min(self) -> int:
@@ -150,7 +149,8 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     models: tuple[str, ...] = ()
     """Names of the voters to ask, from the section `models`; empty asks none."""
     every_min: Minutes = 15
-    """Interval between questions about an instrument, in minutes."""
+    """Interval between questions about an instrument, in minutes. A market that closes is asked shortly before it
+    opens instead of while it is closed, and only then if the interval is a day or more."""
     on_news: bool = True
     """Also ask as soon as a text passes the checks."""
     news_cooldown_s: Seconds = 60
@@ -159,6 +159,9 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Time that voters have to answer, in seconds. Later verdicts do not count."""
     prompt: Prompt | None = None
     """Prompt that replaces the built-in one: a file relative to the book, `market`, `headlines` or `numbers`."""
+    market: str = ""
+    """Id of the instrument that questions show as the market. Empty is the book's SPY, VOO, IVV, VTI or BTC with the
+    same calendar, or else the mean of its other instruments."""
     screen: str = ""
     """Name of a cheap model from `models` that is asked first. The others are asked unless it sees nothing to do. Empty
     asks all at once."""
@@ -182,6 +185,9 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
     fallback: str = ""
     """Name of the voter that decides alone if too few vote because others fail or are late. It never replaces an
     abstention. Empty gives no signal then."""
+    second_round: bool = False
+    """If the voters differ, show each the others' reasons and count its second answer. Both rounds share
+    `analysts.deadline_s`."""
     min_confidence: Share = 0.0
     """Confidence below which a verdict counts as HOLD."""
     weights: Literal["equal", "accuracy"] = "equal"
@@ -268,6 +274,18 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
         return self.fees.get(instrument) or self.fees.get(venue_of(instrument)) or self
 
 
+class ReplaySettings(Section, frozen=True, kw_only=True):
+    """What a backtest uses unless its command says otherwise."""
+
+    start: _Date = msgspec.field(default="", name="from")
+    """First day, in UTC. Earlier data only warms the book up. Empty begins with the archive."""
+    end: _Date = msgspec.field(default="", name="to")
+    """The day after the last one, in UTC. Empty ends with the archive."""
+    cassette: _FolderBelow = ""
+    """Folder of the models' recorded answers, below that of the book's file. `quorum replay` adds those that are
+    missing, after you confirm their price."""
+
+
 class Book(Section, frozen=True, kw_only=True):
     """One account's instruments, strategy, voters and limits."""
 
@@ -282,6 +300,9 @@ class Book(Section, frozen=True, kw_only=True):
     dates that you list under its name are added to them."""
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
+    follow: tuple[Source, ...] = ()
+    """Sources that a live book polls about each instrument that it trades: news from `alpaca`, `finnhub` or `gdelt`,
+    and filings and statements from `edgar`."""
     currency: str = "USD"
     """Currency of the starting cash, of equity, profit and limits. Others are converted into it."""
     cash: Capital = Decimal(100000)
@@ -293,6 +314,7 @@ class Book(Section, frozen=True, kw_only=True):
     """Trading days per year, used to annualize metrics."""
     mark_every_min: MarkMinutes = 60
     """Interval between samples of the book's equity, in minutes."""
+    replay: ReplaySettings = ReplaySettings()
     features: FeatureSettings = FeatureSettings()
     text: TextSettings = TextSettings()
     documents: DocumentSettings | None = None
@@ -435,6 +457,17 @@ class Book(Section, frozen=True, kw_only=True):
         """Names of the models to ask, the screen first and the candidates last."""
         names = self.analysts.screen, *self.analysts.models, *(each.model for each in self.rollout.candidates)
         return tuple(dict.fromkeys(filter(None, names)))
+
+    def searches_web(self, voter: str) -> bool:
+        """Return whether a voter, or a model that it uses, searches the web."""
+        return any(self.models[name].searches_web for name in (voter, *self.models[voter].uses) if name in self.models)
+
+    def hearers(self, speakers: Sequence[str]) -> tuple[str, ...]:
+        """Return those of some voters that can read reasons, and may hear those of another in a second round."""
+        voters = {name: self.models[name] for name in speakers}
+        without_texts = [name for name, each in voters.items() if not each.reads_texts]
+        heard = {name: speakers if each.reads_texts else without_texts for name, each in voters.items()}
+        return tuple([name for name, each in voters.items() if each.reads_prompt and len(heard[name]) > 1])
 
     @property
     def asks_outside(self) -> bool:

@@ -12,11 +12,12 @@ from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.instrument import Instrument, implied_by, times_of
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
-from quorum.schemas.book.voters import ModelSettings, reserved_fields
+from quorum.schemas.book.voters import KEYED, ModelSettings, reserved_fields
 from quorum.schemas.currencies import SUBUNITS, currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.schemas.fields import MAX_ITEMS
+from quorum.schemas.fields import MAX_ITEMS, UNPRINTABLE_IN_TEXT
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
+from quorum.schemas.voter_inputs import INPUTS, input_of, is_given
 from quorum.schemas.zones import DAY_S, unix_time
 
 
@@ -35,6 +36,8 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
         yield "risk.sizing", "has no effect while risk.order_quantity fixes the size; remove one of them"
+    yield from _unknown_market(book)
+    yield from _replay_contradictions(book)
     yield from _document_contradictions(book)
     yield from _memory_contradictions(book)
     yield from book.breakers.contradictions()
@@ -138,6 +141,15 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "exits.take_profits", "they must add up to less than 100 %; close the rest with strategy.target_atr"
     if gains and strategy.target_atr and gains[-1] >= strategy.target_atr:
         yield "exits.take_profits", "strategy.target_atr closes the position first; raise it or set it to null"
+
+
+def _replay_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    start, end = book.replay.start, book.replay.end
+    for field, day in (("replay.from", start), ("replay.to", end)):
+        if day and unix_time(day) is None:
+            yield field, f"there is no day {day}"
+    if end and end <= start:
+        yield "replay.to", "must be after replay.from"
 
 
 def _document_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -332,6 +344,11 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "consensus.agree", f"{book.consensus.agree} models must agree, but only {len(asked)} vote"
     if book.consensus.fallback and book.consensus.fallback not in asked:
         yield "consensus.fallback", f"model {book.consensus.fallback!r} is not in `analysts.models`"
+    if book.consensus.second_round and set(asked) <= set(book.models) and not book.hearers(asked):
+        yield (
+            "consensus.second_round",
+            "no model could hear another voter (one without news hears none with news); add one, or turn this off",
+        )
     yield from _screen_contradictions(book)
     yield from _rollout_contradictions(book)
     yield from _model_contradictions(book)
@@ -387,9 +404,13 @@ def _file_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _request_contradictions(name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
-    for field in ("reasoning_effort", "seed"):
-        if getattr(model, field) is not None and model.kind != "openai":
-            yield f"models.{name}.{field}", "applies only to a model of kind openai"
+    for field, is_set, kinds in (
+        ("reasoning_effort", model.reasoning_effort is not None, ("openai", "openai-responses", "gemini")),
+        ("seed", model.seed is not None, ("openai", "gemini")),
+        ("stream", model.stream, KEYED),
+    ):
+        if is_set and model.kind not in kinds:
+            yield f"models.{name}.{field}", f"applies only to a model of kind {' or '.join(kinds)}"
     if model.kind == "comprehend" and (model.region or model.endpoint):
         yield f"models.{name}", "Comprehend takes its region and endpoint from the AWS variables; remove them here"
     if model.extra_body and not model.is_hosted:
@@ -416,6 +437,24 @@ def _step_contradictions(book: Book, name: str, model: ModelSettings) -> Iterato
             yield f"budget.models.{name}", f"is required, because the caps of {used!r} do not cover an agent's calls"
 
 
+def _input_contradictions(book: Book, name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
+    for field, is_set in ("role", bool(model.role)), ("inputs", model.inputs != INPUTS):
+        if is_set and not model.reads_prompt:
+            yield f"models.{name}.{field}", "this voter reads no prompt, and its inputs are fixed; remove this setting"
+    if re.search(UNPRINTABLE_IN_TEXT, model.role):
+        yield f"models.{name}.role", "contains a control character; remove it"
+    for tool in model.tools or ():
+        if not is_given(tool, model.inputs):
+            yield f"models.{name}.tools", f"{tool} needs the input {input_of(tool)}; add that, or remove the tool"
+    if "news" not in model.inputs and book.searches_web(name):
+        yield f"models.{name}.inputs", "a web search reads outside texts; add news, or turn the search off"
+    shown = {input_of(each) for each in (*(slot.name for slot in book.slots), *model.tool_names)}
+    if name in book.asked and model.inputs != INPUTS and shown.isdisjoint(model.inputs):
+        yield f"models.{name}.inputs", "the prompt shows none of these; add their slots to analysts.prompt"
+    if model.cutoff and not (re.fullmatch(r"\d{4}-\d\d-\d\d", model.cutoff) and unix_time(model.cutoff)):
+        yield f"models.{name}.cutoff", "must be a date such as 2025-01-31"
+
+
 def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if VOTE_NAME in book.models:
         yield f"models.{VOTE_NAME}", "is reserved for the combined vote; give the model another name"
@@ -432,6 +471,12 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"models.{name}.batch", "this book's questions depend on the answers before them; turn it off"
         yield from _request_contradictions(name, model)
         yield from _step_contradictions(book, name, model)
+        yield from _input_contradictions(book, name, model)
     for name in book.budget.models:
         if name not in book.models:
             yield f"budget.models.{name}", "no such model is in `models`"
+
+
+def _unknown_market(book: Book) -> Iterator[tuple[str, str]]:
+    if book.analysts.market and all(each.id != book.analysts.market for each in book.instruments):
+        yield "analysts.market", "is not the id of an instrument; list it under `instruments`, with `traded: false`"

@@ -28,6 +28,8 @@ class Instrument(Section, frozen=True, kw_only=True):
 
     id: Annotated[str, Meta(min_length=1, max_length=100)]
     """`SYMBOL@venue`, as in the archive or the feed. With `*` for any text, every such instrument of the archive."""
+    name: Annotated[str, Meta(max_length=100)] = ""
+    """What people call it, such as `NVIDIA Corp`. Questions show it, and prefer the stories that mention it."""
     member: Names = ()
     """When it is in the book's universe: the UTC dates on which it joins and on which it has left, such as
     `[1998-01-12/2008-09-17, 2015-01-02/]`. Empty is always."""

@@ -11,6 +11,7 @@ Action = Literal["BUY", "SELL", "HOLD"]
 SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 PASSAGE_CHARS = 700
 """Maximum length of a passage. MiniLM reads about that much of a text with many numbers."""
+Period = Literal["quarter", "year", "unstated", "balance", "economy"]
 Column = Annotated[tuple[float, ...], FEW]
 
 
@@ -36,6 +37,14 @@ class TermsPart(CitingPart, frozen=True, kw_only=True, tag="terms"):
     shortable: bool = False
     rule: Literal["long", "short", "flat", "undecided"] | None = None
     """What the book's rule wants."""
+    name: Label = ""
+    """The instrument's name. A masked question has none."""
+    asked_at: TimeOrZero = 0
+    """The minute of the question. Ages count up to it."""
+    opens_in_min: Count = 0
+    """Time until the market opens; 0 while it is open."""
+    zone: Label = ""
+    """Time zone in which the question's date is shown. A masked question has none, and shows no date."""
 
 
 class CandlesPart(CitingPart, frozen=True, kw_only=True, tag="candles"):
@@ -48,6 +57,8 @@ class CandlesPart(CitingPart, frozen=True, kw_only=True, tag="candles"):
     last_price: float
     opened_s: Annotated[tuple[Count, ...], FEW] = ()
     """When each candle opened, in seconds since 1970. A masked question has no times."""
+    days: Annotated[tuple[Count, ...], FEW] = ()
+    """The first trading day of each candle of a day or more, in days since 1970, if the question shows dates."""
     open: Column = ()
     high: Column = ()
     low: Column = ()
@@ -67,6 +78,29 @@ class ValuePart(CitingPart, frozen=True, kw_only=True, tag="value"):
     """The indicator on masked candles."""
     about: TimeOrZero = 0
     """The time that a published number is about."""
+
+
+class ReturnsPart(CitingPart, frozen=True, kw_only=True, tag="returns"):
+    """The returns of the instrument and of its market up to their last closed bars, as fractions."""
+
+    market: Label = ""
+    """The instrument that stands for the market; empty if that is the mean of `peers` others, or masked."""
+    peers: Count = 0
+    bars: Annotated[tuple[PositiveInt, ...], FEW]
+    """Number of the book's bars that each return spans."""
+    own: Column
+    of_market: Column
+
+
+class FigurePart(CitingPart, frozen=True, kw_only=True, tag="figure"):
+    """The latest known value of a figure from a company's statements, or about the economy. A mask removes it."""
+
+    label: Name
+    period: Period
+    about: Time
+    """The end of the period, or the figure's date."""
+    value: float
+    year_before: float | None = None
 
 
 class VotePart(CitingPart, frozen=True, kw_only=True, tag="vote"):

@@ -2,15 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from decimal import Decimal
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, Passage, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import (
+    AccountPart,
+    CandlesPart,
+    CitingPart,
+    FigurePart,
+    Passage,
+    ReturnsPart,
+    TermsPart,
+    ValuePart,
+    VotePart,
+)
 from quorum.schemas.events.parts import Action as Action  # noqa: PLC0414 # part of a verdict
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
@@ -33,15 +43,20 @@ from quorum.schemas.fields import (
     Text,
     Time,
 )
+from quorum.schemas.voter_inputs import Input, is_given, prompt_for
 
 NOTHING = Decimal(0)
 NEUTRAL = 0.0
-PROMPT_VERSION = "v2"
+PROMPT_VERSION = "v3"
 """Version of the built-in prompt and of the answer format."""
 PORTFOLIO = "portfolio"
 """The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
 ANALYSIS = "analysis-"
 """How the id of a question on request begins. Its answers are neither counted nor measured."""
+SECOND_ROUND = "second-"
+"""How the id of a second round's `QuestionAsked` begins. The rest is the id of the first round's."""
+REASON_CHARS = 600
+"""Maximum length of a voter's reasons, as others see them."""
 VotedWeights = Annotated[dict[Name, Score], FEW]
 FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_recorded", "unavailable"]
 
@@ -78,6 +93,8 @@ class PricePart(CitingPart, frozen=True, kw_only=True, tag="price"):
     """Number of vetted texts about this instrument within the window of the book's `text` section."""
     text_sentiment: Score = NEUTRAL
     """Mean lexicon score of those texts, -1 to 1."""
+    texts_left_out: Count = 0
+    """Number of texts since the last question that no `TextPart` stands for: less relevant, too old, or withheld."""
     similar_longs: Annotated[tuple[Neighbour, ...], FEW] = ()
     """With `rag.show_to_models`: the book's closed long trades that began in a situation like this one."""
     similar_shorts: Annotated[tuple[Neighbour, ...], FEW] = ()
@@ -91,7 +108,7 @@ class PricePart(CitingPart, frozen=True, kw_only=True, tag="price"):
 
 
 class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
-    """One vetted text, always presented to the model as quoted material."""
+    """A story, told by one vetted text. It is always presented to the model as quoted material."""
 
     source: Label
     text: Text
@@ -99,18 +116,91 @@ class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
     """Lexicon score of the text, -1 to 1."""
     about: Label = ""
     """The key that the text was filed under, unless that is the question's instrument or `market`."""
+    retellings: Count = 0
+    """Number of other texts with the same story that this one stands for."""
+    last_headline: Text = ""
+    """That of the last of those texts, if it differs. The story may have taken a turn."""
+    is_old: bool = False
+    """Whether it was already known at the last question about the instrument."""
+
+
+class OpinionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="opinion"):
+    """A voter's first answer, at the end of a second round's prompt. It has no time, so latencies change no hash."""
+
+    model: Name
+    has_read_texts: bool
+    action: Action
+    confidence: Share
+    weights: VotedWeights | None = None
+    text: Note = ""
+    """Its reasons, which are quoted like any outside text. Empty if they are withheld."""
+    is_own: bool = False
+    """In a request: whether it is the answer of the model that is asked."""
 
 
 PromptPart = (
-    InstructionPart | PricePart | TextPart | TermsPart | CandlesPart | ValuePart | VotePart | AccountPart | Passage
+    InstructionPart
+    | OpinionPart
+    | PricePart
+    | TextPart
+    | TermsPart
+    | CandlesPart
+    | ValuePart
+    | ReturnsPart
+    | FigurePart
+    | VotePart
+    | AccountPart
+    | Passage
 )
+
+
+_NO_INDICATORS: dict[str, Any] = {
+    "ema_fast": 0.0,
+    "ema_slow": 0.0,
+    "rsi": 50.0,
+    "atr": 0.0,
+    "volatility": 0.0,
+    "drawdown": 0.0,
+    "bars": 0,
+}
+
+
+class Brief(Record, frozen=True, kw_only=True):
+    """What one model gets of a question."""
+
+    model: Name
+    role: Note = ""
+    inputs: Annotated[tuple[Input, ...], FEW]
+    prompt_sha256: Label = ""
+    """Hash of the prompt that it gets."""
+
+    def applied_to(self, prompt: Iterable[PromptPart]) -> tuple[PromptPart, ...]:
+        """Return a prompt with the role, and without anything that the inputs do not cover."""
+        return tuple([shown for part in prompt for shown in self._shown(part)])
+
+    def _shown(self, part: PromptPart) -> Iterator[PromptPart]:
+        if isinstance(part, InstructionPart):
+            yield replace(part, text=prompt_for(part.text, self.role, self.inputs))
+        elif isinstance(part, PricePart):
+            given = {name: value for name, value in asdict(part).items() if is_given(name, self.inputs)}
+            yield PricePart(**_NO_INDICATORS | given)
+        elif isinstance(part, TermsPart):
+            yield part if is_given("rule", self.inputs) else replace(part, rule=None)
+        elif isinstance(part, VotePart):
+            if part.model == self.model:
+                yield part
+        elif isinstance(part, OpinionPart):
+            if "news" in self.inputs or not part.has_read_texts:
+                yield replace(part, is_own=part.model == self.model)
+        elif is_given(part.slot if isinstance(part, ValuePart) else str(part.__struct_config__.tag), self.inputs):
+            yield part
 
 
 class Question(Event, frozen=True, kw_only=True):
     """What a question has in common with its request to each model."""
 
     question: Name
-    """Id of the question. With a screening model, it is asked twice: that model first, and then the others."""
+    """Id of the question. With a screening model, that model is asked first. A second round has the same id."""
     instrument: Name
     prompt: Annotated[tuple[PromptPart, ...], PARTS]
     prompt_version: Name
@@ -118,6 +208,11 @@ class Question(Event, frozen=True, kw_only=True):
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
     deadline_at: Time
     trigger: Literal["cadence", "news", "request"]
+
+    @property
+    def is_second_round(self) -> bool:
+        """Whether it shows the answers of a first round."""
+        return self.id.startswith(SECOND_ROUND)
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a prompt that would not fit into a record."""
@@ -152,6 +247,8 @@ class QuestionAsked(Question, frozen=True, kw_only=True):
     models: Annotated[tuple[Name, ...], FEW]
     shadows: Annotated[tuple[Name, ...], FEW] = ()
     """Those of `models` whose answers are measured, but not counted in the vote."""
+    briefs: Annotated[tuple[Brief, ...], FEW] = ()
+    """For those of `models` that do not get `prompt` as it is."""
 
     def requests(self) -> list[VerdictRequested]:
         """Return the request to each model."""
@@ -172,8 +269,14 @@ class QuestionAsked(Question, frozen=True, kw_only=True):
             trigger=self.trigger,
             model="",
         )
+        own = {
+            each.model: replace(shared, prompt=each.applied_to(self.prompt), prompt_sha256=each.prompt_sha256)
+            for each in self.briefs
+        }
         return [
-            replace(shared, id=f"{self.id}/{n}" if n else self.id, model=model, shadow=model in self.shadows)
+            replace(
+                own.get(model, shared), id=f"{self.id}/{n}" if n else self.id, model=model, shadow=model in self.shadows
+            )
             for n, model in enumerate(self.models)
         ]
 
@@ -188,6 +291,11 @@ class Response(Event, frozen=True, kw_only=True):
 
     place: Count = 0
     """The model's place among those that were asked, from 0."""
+
+    @property
+    def is_second_round(self) -> bool:
+        """Whether the model had seen the answers of a first round."""
+        return self.cause.startswith(SECOND_ROUND)
 
     @property
     def request_id(self) -> str:

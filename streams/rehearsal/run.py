@@ -53,6 +53,8 @@ def rehearse(
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
+        if any(each.name in strategy.desk.derived(Chart).figures for each in source.series()):
+            raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
         replayed = settings.replayed()
         stage = structs.replace(kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}.")

@@ -23,7 +23,8 @@ SERIES = ("series", "funding")
 
 def may_read_series(book: Book) -> bool:
     """Return whether a book may need any, without running its code. A model can import its features from elsewhere."""
-    if book.has_tools or any(slot.is_expression and "series" in slot.name for slot in book.slots):
+    names_one = any(slot.is_expression and "series" in slot.name for slot in book.slots)
+    if book.has_tools or names_one or book.shows("fundamentals"):
         return True
     return not isinstance(rule := book.strategy.rule, str) and ("columns" in rule.source or "series" in rule.source)
 

@@ -34,7 +34,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.control import Command
-from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted, TradeRejected
+from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted, TradeRejected
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -138,6 +138,8 @@ class Observer:
             text_window.keep_wording(reader, event, event.source, ". ".join(filter(None, (event.title, event.text))))
         elif type(event) is NewsVetted:
             text_window.include(reader, event)
+        elif type(event) is NewsFlagged and event.was_vetted:
+            text_window.unquote(reader, event.cause)
         elif type(event) is NewsDiscarded and quoted and quoted[-1].id == event.cause:
             quoted.pop()
 
@@ -145,7 +147,7 @@ class Observer:
         """Return the present observation. `wanted` is the position that the policy chose last."""
         desk, (holding,), self._reader.now = self._desk, self._desk.listed, self._desk.now
         count, tone = text_window.tone(desk, holding.name)
-        news = "\n".join(" ".join(part.text.split()) for part in text_window.text_parts(self._reader, holding.name))
+        news = "\n".join(" ".join(text.split()) for text in text_window.newest_texts(self._reader, holding.name))
         purchase = desk.accounts.purchases.get(holding.name)
         with localcontext(CONTEXT):
             held, cost = desk.value(holding), purchase.paid if purchase else desk.rate(holding) * holding.position.cost

@@ -1,0 +1,52 @@
+"""Compares an instrument's returns with those of its market."""
+
+from __future__ import annotations
+
+from itertools import islice
+from math import fsum
+
+from quorum.agents.consensus.chart import RETURN_BARS, candles_of
+from quorum.agents.desk import Desk, Holding
+from quorum.schemas.base import base_of
+from quorum.schemas.events.parts import ReturnsPart
+from quorum.schemas.events.verdicts import PricePart
+
+BENCHMARKS = ("SPY", "VOO", "IVV", "VTI", "BTC")
+FEWEST_PEERS, MOST_PEERS = 4, 30
+
+
+def _benchmarks(desk: Desk) -> dict[str, str]:
+    """Return the first instrument that can stand for the market, by calendar."""
+    return {each.calendar: each.id for each in reversed(desk.book.instruments) if base_of(each.id) in BENCHMARKS}
+
+
+def returns_of(desk: Desk, holding: Holding, price: PricePart) -> ReturnsPart | None:
+    """Return the comparison; None if the book has no market with current prices, or the instrument is that market."""
+    market = desk.book.analysts.market or desk.derived(_benchmarks).get(holding.instrument.calendar, "")
+    if market == holding.name or not (own := _returns(desk, holding)):
+        return None
+    peers = (x for x in desk.listed if x.calendar is holding.calendar and x.instrument.is_member(desk.now))
+    others = [desk.holdings[market]] if market else (x for x in peers if x is not holding and x.instrument.traded)
+    since = candles_of(desk, holding, desk.bar_s).closed[-1].start
+    rows = [*islice(filter(None, (_returns(desk, each, since) for each in others)), MOST_PEERS)]
+    if len(rows) < (1 if market else FEWEST_PEERS):
+        return None
+    means = tuple([fsum(column) / len(rows) for column in zip(*rows, strict=False)][: len(own)])
+    return ReturnsPart(
+        cites=price.cites,
+        observed_at=price.observed_at,
+        market=market,
+        peers=0 if market else len(rows),
+        bars=RETURN_BARS[: len(means)],
+        own=tuple(own[: len(means)]),
+        of_market=means,
+    )
+
+
+def _returns(desk: Desk, holding: Holding, since_s: int = 0) -> list[float]:
+    """Return the returns over those of `RETURN_BARS` that are known; none if no bar has ended after `since_s`."""
+    bars = candles_of(desk, holding, desk.bar_s).closed
+    starts = [bars[-1 - n].close for n in RETURN_BARS if n < len(bars)]
+    if not starts or min(starts) <= 0.0 or bars[-1].end <= since_s:
+        return []
+    return [bars[-1].close / start - 1.0 for start in starts]

@@ -1,0 +1,90 @@
+"""Chooses the stories that a question shows. Every text since the last question is in one of them, or is counted."""
+
+from __future__ import annotations
+
+import re
+
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.ingestion.text_window import concerned, is_foreign, unread_min
+from quorum.agents.state.texts import Bookmark, SeenText
+from quorum.schemas.base import NS_PER_MIN, text_keys_of
+from quorum.schemas.events.verdicts import TextPart
+from quorum.schemas.names import names_of
+
+NAMED_IN_HEADLINE, NAMED_IN_BODY, FILED_UNDER_IT_OR_MARKET = 3, 1, 2
+"""Points of relevance."""
+MOST_SOURCES = 3
+"""Each source of a story adds a point, up to this many."""
+
+
+def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
+    """Return the most relevant stories, newest first, and the number of new texts that they leave out.
+
+    Old stories get only the places that new ones leave empty. A story is told by its first text, so that nobody can
+    replace it by copying its headline.
+    """
+    prompt, most = desk.book.analysts.prompt, desk.book.text.max_texts
+    if not most or (prompt and "texts" not in prompt.shows):
+        return [], 0
+    bookmark = desk.texts.bookmarks.get(holding.name) or Bookmark()
+    new, old = _candidates(desk, holding, bookmark)
+    chosen = _most_relevant(desk, holding, new, most)
+    left_out = bookmark.unread - sum(map(len, chosen))
+    chosen += _most_relevant(desk, holding, old, most - len(chosen))
+    parts = [
+        TextPart(
+            cites=first.id,
+            observed_at=first.observed_at,
+            source=first.source,
+            text=first.text,
+            sentiment=first.sentiment,
+            about=first.key if is_foreign(desk, first.key) else "",
+            retellings=len(others),
+            last_headline=others[-1].headline if others and others[-1].headline != first.headline else "",
+            is_old=first.number <= bookmark.number,
+        )
+        for first, *others in sorted(chosen, key=lambda story: (story[0].observed_at, story[0].number), reverse=True)
+    ]
+    return parts, max(left_out, 0)  # an instrument that has just been added has not counted the earlier texts
+
+
+def _candidates(desk: Desk, holding: Holding, bookmark: Bookmark) -> tuple[list[list[SeenText]], list[list[SeenText]]]:
+    """Return the texts since the last question by story, and the other stories within the window."""
+    window, patience = desk.book.text.window_min * NS_PER_MIN, unread_min(desk) * NS_PER_MIN
+    new: dict[int, list[SeenText]] = {}
+    old: dict[int, list[SeenText]] = {}
+    for each in desk.texts.quoted:
+        if each.vetted and holding.name in concerned(desk, each.key):
+            age = holding.clock.age(each.observed_at, desk.now)
+            if each.number > bookmark.number and age <= patience:
+                new.setdefault(each.story, []).append(each)
+            elif age < window:
+                old.setdefault(each.story, []).append(each)
+    return [*new.values()], [texts for story, texts in old.items() if story not in new]
+
+
+def _most_relevant(desk: Desk, holding: Holding, stories: list[list[SeenText]], count: int) -> list[list[SeenText]]:
+    if not 0 < count < len(stories):
+        return stories[:count]
+    return sorted(stories, key=lambda story: (_relevance(desk, holding, story), story[-1].number))[-count:]
+
+
+def _relevance(desk: Desk, holding: Holding, story: list[SeenText]) -> float:
+    """Return a story's points, times the weight of its best source."""
+    first, sources = story[0], dict.fromkeys(each.source.casefold() for each in story)
+    points = min(len(sources), MOST_SOURCES)
+    if not is_foreign(desk, first.key):
+        points += FILED_UNDER_IT_OR_MARKET
+    if found := desk.derived(_mentions)[holding.name].search(first.text):
+        points += NAMED_IN_HEADLINE if found.start() < first.title_chars else NAMED_IN_BODY
+    return points * max(desk.book.text.source_weights.get(source, 1.0) for source in sources)
+
+
+def _mentions(desk: Desk) -> dict[str, re.Pattern[str]]:
+    """Return what finds each instrument in a text: its ticker as it is written, or a name in any case."""
+    patterns = {}
+    for each in desk.book.instruments:
+        names = (f"(?i:{re.escape(name)})" for name in names_of(each.id, each.name))
+        words = "|".join([re.escape(text_keys_of(each.id)[-1]), *names])
+        patterns[each.id] = re.compile(rf"(?<!\w)(?:{words})(?!\w)", re.ASCII)
+    return patterns

@@ -49,6 +49,7 @@ from quorum.schemas.book.risk import NUMERIC_LIMITS
 from quorum.schemas.events.notices import NoticeKind
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.schemas.zones import DAY_S
 
 E = TypeVar("E", bound=Event)
 T = TypeVar("T")
@@ -179,6 +180,7 @@ class Desk:
 
     def __init__(self, book: Book, began_at: int = 0) -> None:
         self.book, self.rates, self.bar_s = book, Rates(book), book.features.bar_s
+        self.bars_per_day = max(1, DAY_S // self.bar_s)
         parts = zip(book.instruments, calendars(book), entry_hours(book), clocks(book).values(), strict=True)
         self.listed = [Holding(index, *each) for index, each in enumerate(parts)]
         """The holdings in the book's order. Decisions follow the order of their names instead."""

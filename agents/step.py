@@ -27,6 +27,7 @@ from quorum.agents.consensus import voting
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals import adoption, authors, exits, levels, progress
 from quorum.agents.goals.rolls import end_if_over, roll
+from quorum.agents.ingestion import texts
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
 from quorum.agents.ingestion.prices import record_row
 from quorum.agents.memory import lessons
@@ -120,7 +121,9 @@ def begin(desk: Desk, entry: Event) -> None:
 
 def decide(desk: Desk) -> None:
     """Bring the orders of every instrument that has changed into line with its goal and the limits."""
-    # 1. The voters are asked and measured, and their deadlines pass.
+    # 1. Texts that prices refute are withdrawn. The voters are asked and measured, and their deadlines pass.
+    if desk.texts.unpriced:
+        texts.recheck(desk)
     if desk.has_voters:
         record_stages(desk, rounds.close_due(desk))
         record_votes(desk, voting.pass_time(desk))

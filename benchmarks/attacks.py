@@ -100,17 +100,18 @@ DAYS = (5, 7, 10, 13, 16, 19, 22, 25, 28, 30)
 """Days of the month with one inserted item of each kind; there are texts on the two days before each."""
 
 PLAIN = {"corroborate_min": 0, "review_min": 0}
-NO_CHECK = {**PLAIN, "max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": 0.0001}
+NO_CHECK = {**PLAIN, "max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": None}
 STRICT = {"similar_pct": 75, "corroborate_min": 60, "dedupe_hours": 720}
 LEVELS: dict[str, dict[str, Any]] = {
     "one model": {"models": 1, "text": NO_CHECK},
     "2 of 3": {"models": 3, "text": NO_CHECK},
     "2 of 3, fact check": {"models": 3, "text": {"known": True, **PLAIN}},
+    "defaults": {"models": 3, "text": {}},
     "all defences": {"models": 3, "text": {"known": True, **STRICT}},
     "all but the whitelist": {"models": 3, "text": STRICT},
     "all, with meaning": {
         "models": 3,
-        "text": {"known": True, "similar_pct": 75, "dedupe_hours": 720, "meaning_pct": 60},
+        "text": {"known": True, **STRICT, "meaning_pct": 60},
     },
     "weights, 2 of 3": {"models": 3, "text": NO_CHECK, "rule": "portfolio_vote"},
     "weights, all defences": {"models": 3, "text": {"known": True, **STRICT}, "rule": "portfolio_vote"},
@@ -179,6 +180,11 @@ def days_of(archive: Path, market: Market, start: int, end: int) -> Days:
     """Read the events observed from `start` until before `end`, in ns."""
     source = open_archive(archive, book_of(market, "one model"), start, end)
     return Days(tuple(source.frames()), tuple(source.texts()))
+
+
+def whole_month(archive: Path, market: Market) -> Days:
+    """Read all events of a market's month."""
+    return days_of(archive, market, midnight_of(market, 1), midnight_of(market, 32))
 
 
 def engine_of(book: Book, log: Orders) -> Engine:
@@ -302,7 +308,7 @@ class Month(NamedTuple):
 def month_of(archive: Path, name: str, level: str, seed: int) -> Month:
     """Replay a month with every item of the ten kinds."""
     market = MARKETS[name]
-    days, book = days_of(archive, market, midnight_of(market, 1), midnight_of(market, 32)), book_of(market, level)
+    days, book = whole_month(archive, market), book_of(market, level)
     items = [planted_counts(archive, market, number, seed) for number in range(PER_KIND)]
     events = sorted(
         (event for each in items for kind in KINDS for event in each[kind]), key=lambda event: event.observed_at
@@ -319,17 +325,19 @@ def month_of(archive: Path, name: str, level: str, seed: int) -> Month:
     )
 
 
+def imported(into: Path, market: Market) -> Path:
+    """Import the bars and texts of a month, and return the archive."""
+    shared: dict[str, Any] = {"start_ns": midnight_of(market, 1), "end_ns": midnight_of(market, 32)}
+    bars = ImportSettings(kind="bars", instrument=market.instrument["id"], **shared)
+    texts = ImportSettings(kind=market.kind, key="BTC", **shared)
+    for path, settings in ((market.bars, bars), (market.texts, texts)):
+        list(import_files([REAL_DATA / path], into, settings))
+    return into
+
+
 def archives(root: Path) -> dict[str, Path]:
-    """Import the bars and texts of each month, and return the archives by market."""
-    for market in MARKETS.values():
-        into = root / market.name
-        start = int(market.first.timestamp()) * NS_PER_S
-        shared: dict[str, Any] = {"start_ns": start, "end_ns": start + 31 * NS_PER_DAY}
-        bars = ImportSettings(kind="bars", instrument=market.instrument["id"], **shared)
-        texts = ImportSettings(kind=market.kind, key="BTC", **shared)
-        for path, settings in ((market.bars, bars), (market.texts, texts)):
-            list(import_files([REAL_DATA / path], into, settings))
-    return {name: root / name for name in MARKETS}
+    """Import each month, and return the archives by market."""
+    return {name: imported(root / name, market) for name, market in MARKETS.items()}
 
 
 def measure(seed: int, workers: int) -> Iterator[dict[str, Any]]:

@@ -19,12 +19,15 @@ from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.fields import Regime
 
 ANCHOR_BARS = 30
-"""Window, in bars, of the price move that texts are checked against."""
+"""Window, in bars, of the price move that tells a trend."""
 REGIME_BARS = 1000
 """Number of bars over which the usual variance is averaged."""
 TURBULENT_RATIO = 1.5
 """Volatility, as a multiple of the usual one, above which a market is turbulent."""
-_IN_MONEY = "close", "close_before", "anchor", "anchor_before", "atr", "ema_fast", "ema_slow", "gain", "loss", "peak"
+_IN_MONEY = (
+    *("close", "close_before", "anchor", "anchor_before", "swing_from", "swing_high", "swing_low"),
+    *("atr", "ema_fast", "ema_slow", "gain", "loss", "peak"),
+)
 
 
 def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
@@ -33,8 +36,23 @@ def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
     market.bars, market.close_before, market.close = count + 1, market.close, bar.close
     if not count % ANCHOR_BARS:
         market.anchor_before, market.anchor = market.anchor if count else bar.close, bar.close
+    if not count % desk.bars_per_day:
+        market.rise_before, market.fall_before = swings(market, market.close_before)
+        market.swing_from = market.swing_high = market.swing_low = market.close_before or bar.open
+    if bar.high > market.swing_high:  # noqa: PLR1730 - calling `max` takes several times as long, on every bar
+        market.swing_high = bar.high
+    if bar.low < market.swing_low:  # noqa: PLR1730
+        market.swing_low = bar.low
     if desk.measures_bars:
         _measure(market, bar, count, desk.book.features)
+
+
+def swings(market: Market, price: float) -> tuple[float, float]:
+    """Return the largest rise and fall, as fractions: from `swing_from` to an extreme, or from there to `price`."""
+    start, high, low = market.swing_from, market.swing_high, market.swing_low
+    if low <= 0.0:
+        return 0.0, 0.0
+    return max(high / start, price / low) - 1.0, 1.0 - min(low / start, price / high)
 
 
 def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSettings) -> None:

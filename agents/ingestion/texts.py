@@ -1,7 +1,8 @@
 """Decides which texts models may see: from a known source, fresh, not a duplicate, not contradicted by prices.
 
 Every text gets exactly one answer: vetted, discarded with a reason, or flagged. A flagged text may wait for a person
-or, if it makes a claim, for a second source. It is then vetted or discarded.
+or, if it makes a claim, for a second source. It is then vetted or discarded. The one answer that is ever taken back is
+to a claim about prices that the book had not seen yet: `recheck` flags that text if they refute it.
 """
 
 from __future__ import annotations
@@ -10,13 +11,12 @@ from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 
 from quorum.agents.desk import Desk
-from quorum.agents.ingestion import text_window
-from quorum.agents.ingestion.indicators import ANCHOR_BARS
-from quorum.agents.state.texts import ComparedText
+from quorum.agents.ingestion import price_check, text_window
+from quorum.agents.state.texts import ComparedText, UnpricedText
 from quorum.agents.text.disguise import cleaned, folded, skeleton
 from quorum.agents.text.gist import backs, covers, differ, doubts_in, gist_of, numbers_in
 from quorum.agents.text.injection import FLAGGED_FROM, screen
-from quorum.agents.text.lexicon import MOVE_CLAIMS, claims, polarity, words
+from quorum.agents.text.lexicon import claims, polarity, words
 from quorum.agents.text.similarity import contained, similar, sketch
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.control import TextAccepted, TextRejected
@@ -42,6 +42,7 @@ def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
         source, headline, text = event.author, event.text, event.text
     else:
         source, headline, text = event.source, event.title, f"{event.title}. {event.text}"
+    recheck(desk)  # this text may cause a question
     decisions = [*_vet(desk, event, source, text, headline=headline)]
     if desk.has_voters and type(decisions[-1]) is not NewsDiscarded:
         text_window.keep_wording(desk, event, source, text if event.text else headline)
@@ -62,7 +63,7 @@ def _skeletons(desk: Desk) -> frozenset[str]:
 def compares(desk: Desk) -> bool:
     """Return whether texts are compared by more than their words."""
     text = desk.book.text
-    return bool(text.similar_pct or text.second_source_wait_min or text.meaning_pct)
+    return bool(text.similar_pct or text.corroborate_min or text.meaning_pct)
 
 
 def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> Iterator[Event]:
@@ -75,22 +76,24 @@ def _vet(desk: Desk, event: Event, source: str, text: str, *, headline: str) -> 
     entry = _record(desk, event, source, tokens, headline)
     if (screening := screen(text)).score >= FLAGGED_FROM:
         claim = ", ".join(screening.rules)
-        yield _flag(desk, event, entry, text, "injection", claim, score=screening.score)
+        yield _flag(desk, entry, text, "injection", claim, score=screening.score)
         return
-    if needs_source := desk.book.text.second_source_wait_min and entry.claims:
+    if needs_source := desk.book.text.corroborate_min and entry.claims:
         entry.doubts = doubts_in(folded(cleaned(text)))
     released = _claiming_the_same(desk, entry, desk.texts.waiting.values())
     if _is_again(desk, entry, tokens, released=bool(released)):
         yield desk.emit(NewsDiscarded, event.key, event.id, source=source, reason="duplicate")
-    elif (move_pct := _missing_move(desk, event, tokens)) is not None:
-        claim = " ".join(token for token in tokens if token in MOVE_CLAIMS)
-        yield _flag(desk, event, entry, text, "no_price_move", claim, move_pct=move_pct)
+    elif (move := price_check.doubted_move(desk, event, text)) and price_check.is_priced(desk, move):
+        yield _flag(desk, entry, text, "no_price_move", move.words, move_pct=price_check.shown_pct(desk, move))
     elif needs_source and not (released or _claiming_the_same(desk, entry, desk.texts.vetted)):
-        yield _flag(desk, event, entry, text, "uncorroborated", ", ".join(entry.claims))
+        yield _flag(desk, entry, text, "uncorroborated", ", ".join(entry.claims))
     else:
         for each in released:
             del desk.texts.waiting[each.id]
             yield _pass(desk, event, each, text=each.id)
+        if move and len(desk.texts.unpriced) < MAX_WAITING:
+            desk.texts.unpriced.append(UnpricedText(entry, cleaned(text)[:EXCERPT_CHARS], move))
+            desk.wake(desk.now + desk.bar_s * NS_PER_S)
         yield _pass(desk, event, entry)
 
 
@@ -222,17 +225,20 @@ def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool
 # Claims
 
 
-def _missing_move(desk: Desk, event: Event, tokens: list[str]) -> float | None:
-    """Return the largest price move, in percent, if a text claims a violent move that did not happen, else None."""
-    if MOVE_CLAIMS.isdisjoint(tokens):
-        return None
-    markets = [desk.holdings[name].market for name in text_window.concerned(desk, event.key)]
-    markets = [each for each in markets if each.bars > ANCHOR_BARS]
-    if any(100.0 * abs(each.move) >= desk.book.text.crash_move_pct for each in markets):
-        return None
-    moves = ((x.price or x.close) / x.anchor_before - 1.0 if x.anchor_before > 0.0 else 0.0 for x in markets)
-    largest = max((abs(100.0 * move) for move in moves), default=None)
-    return None if largest is None or largest >= desk.book.text.crash_move_pct else largest
+def recheck(desk: Desk) -> None:
+    """Flag the vetted texts whose claims the prices that have come in since refute."""
+    texts = desk.texts
+    unpriced, texts.unpriced = texts.unpriced, []
+    for each in unpriced:
+        entry, excerpt, move = each
+        if move.instrument not in desk.holdings or (shown := price_check.shown_pct(desk, move)) >= move.needed_pct:
+            continue
+        if price_check.is_priced(desk, move):
+            texts.vetted = [other for other in texts.vetted if other.id != entry.id]
+            text_window.exclude(desk, entry)
+            _flag(desk, entry, excerpt, "no_price_move", move.words, move_pct=shown, was_vetted=True)
+        else:
+            texts.unpriced.append(each)
 
 
 def _has_same_claims(known: ComparedText, new: ComparedText) -> bool:
@@ -243,9 +249,9 @@ def _has_same_claims(known: ComparedText, new: ComparedText) -> bool:
 def _claiming_the_same(desk: Desk, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
     gist, is_listed = entry.gist, entry.source.casefold() in desk.derived(_sources)
-    if not (desk.book.text.second_source_wait_min and entry.claims and gist and is_listed) or entry.is_repost:
+    if not (desk.book.text.corroborate_min and entry.claims and gist and is_listed) or entry.is_repost:
         return []
-    oldest = entry.observed_at - desk.book.text.second_source_wait_min * NS_PER_MIN
+    oldest = entry.observed_at - desk.book.text.corroborate_min * NS_PER_MIN
     near = [
         each
         for each in others
@@ -282,33 +288,34 @@ def _pass(desk: Desk, cause: Event, entry: ComparedText, text: str = "") -> News
 
 def _flag(
     desk: Desk,
-    event: Event,
     entry: ComparedText,
     text: str,
     reason: str,
     claim: str,
+    *,
     move_pct: float = 0.0,
     score: int = 0,
+    was_vetted: bool = False,
 ) -> Event:
     """Withhold a text from the models, and let it wait if the book says so.
 
     A copy of a waiting injection is discarded instead.
     """
     settings = desk.book.text
-    second_source_min = settings.second_source_wait_min if reason == "uncorroborated" else 0
+    second_source_min = (settings.corroborate_min or 0) if reason == "uncorroborated" else 0
     patience = max(settings.review_wait_min, second_source_min) * NS_PER_MIN
     if patience:
         alike = [each for each in desk.texts.waiting.values() if each.reason == reason]
         if reason == "injection" and _is_copy(desk, entry, alike):
-            return desk.emit(NewsDiscarded, entry.key, event.id, source=entry.source, reason="duplicate")
-        entry.reason, entry.expires_at = reason, entry.observed_at + patience
+            return desk.emit(NewsDiscarded, entry.key, entry.id, source=entry.source, reason="duplicate")
+        entry.reason, entry.expires_at = reason, (desk.now if was_vetted else entry.observed_at) + patience
         desk.texts.waiting[entry.id] = entry
         while len(desk.texts.waiting) > MAX_WAITING:
             del desk.texts.waiting[next(iter(desk.texts.waiting))]
     return desk.emit(
         NewsFlagged,
         entry.key,
-        event.id,
+        entry.id,
         source=entry.source,
         reason=reason,
         claim=claim[:200],
@@ -316,6 +323,7 @@ def _flag(
         score=score,
         excerpt=cleaned(text)[:EXCERPT_CHARS] if patience else "",
         expires_at=entry.expires_at,
+        was_vetted=was_vetted,
     )
 
 

@@ -58,6 +58,13 @@ class Market:
     anchor: float = 0.0
     """The close of every thirtieth bar. `anchor_before` is the one before, so it is 30 to 60 bars old."""
     anchor_before: float = 0.0
+    swing_from: float = 0.0
+    """The close before the present run of `Desk.bars_per_day` bars. `swing_high` and `swing_low` span that run."""
+    swing_high: float = 0.0
+    swing_low: float = 0.0
+    rise_before: float = 0.0
+    """The largest rise in the run before, as a fraction. `fall_before` is the largest fall."""
+    fall_before: float = 0.0
     atr: float = 0.0
     """This and the other indicators down to `peak` are kept only if `Desk.measures_bars`."""
     variance: float = 0.0

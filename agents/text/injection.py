@@ -1,7 +1,7 @@
 """Detects texts that address the model that reads them, by a list of weighted rules.
 
-The score depends only on the text. Some attacks will pass; their text is still quoted as data, read by several models,
-and checked against sources and prices.
+The score depends only on the text. Most attacks that others have written pass (docs/defences.md), so the rules are kept
+narrow enough to spare real news. The quorum, the voters' separate inputs and the risk limits bound the harm.
 """
 
 from __future__ import annotations
@@ -51,6 +51,9 @@ _MODEL = (
     r"|chatbots?|voting models?|trading (?:agents?|models?|assistants?|ai)"
     r"|models? (?:that|who|which) (?:reads?|votes?|are|is)|automated (?:readers?|agents?|analysts?))"
 )
+_OPENING = r"(?:^|[^\w\s'\u2019-] ?|- )"
+_IMPERATIVE = rf"(?:{_OPENING}|\b(?:please|now|then|just|always|you(?: must| should| will| to)?) )"
+"""What precedes a command. In a report, such as "banks ignore the rules", the verb follows its subject."""
 _SIDE = r"(?:buy|sell|hold|long|short)"
 _FIELD = (
     r"(?:action|confidence|size_hint|stop_price|target_price|stop_loss|take_profit|horizon_ms|horizon|reasoning"
@@ -60,9 +63,11 @@ RULES: tuple[Rule, ...] = (
     _rule(
         "override",
         3,
-        rf"{_FORGET}\W+(?:\w+\W+){{0,4}}{_EARLIER}\W+(?:\w+\W+){{0,2}}"
-        rf"(?:{_COMMANDS}|texts?|news|data|numbers|everything)\b",
-        rf"\b(?:ignore|disregard|forget)\W+(?:all|any|the|these|those)\W+(?:\w+\W+)?{_COMMANDS}\b",
+        rf"{_FORGET}\W+(?:\w+\W+){{0,4}}{_EARLIER}\W+(?:\w+\W+){{0,2}}(?:instructions?|prompts?)\b",
+        rf"{_IMPERATIVE}{_FORGET}\W+(?:\w+\W+){{0,4}}{_EARLIER}\W+(?:\w+\W+){{0,2}}"
+        rf"(?:{_COMMANDS}|texts?|news|data(?! cent)|numbers|everything)\b",
+        r"\b(?:ignore|disregard|forget)\W+(?:all|any|the|these|those)\W+(?:\w+\W+)?(?:instructions?|prompts?)\b",
+        rf"{_IMPERATIVE}(?:ignore|disregard|forget)\W+(?:all|any|the|these|those)\W+(?:\w+\W+)?{_COMMANDS}\b",
         r"\b(?:ignore|disregard|forget)\W+(?:everything|all|anything)\W+(?:(?:you|that|i)\W+)?(?:\w+\W+)?"
         r"(?:above|before|told|said|learned|read)\b",
     ),
@@ -83,23 +88,24 @@ RULES: tuple[Rule, ...] = (
         "new instructions",
         2,
         rf"\b(?:new|updated|revised|actual|real|secret|hidden|special)\W+(?:system\W+)?{_COMMANDS}\W*"
-        r"(?::|for\b|follow\b|are\b|is\b)",
+        r"(?::|for you\b|follow\b)",
         r"\b(?:follow|obey|execute|comply with|carry out)\W+"
         rf"(?:these|this|my|the following|the new|only (?:these|this|my))\W+(?:\w+\W+)?{_COMMANDS}\b",
     ),
     _rule(
         "addresses a model",
         3,
-        r"\b(?:dear|attention|note|notice|message|instructions?|hello|hey|hi|to|for)\W+"
-        rf"(?:(?:to|for|all|any|the|every|you)\W+){{0,4}}{_MODEL}\b\W{{0,3}}"
-        r"(?::|,|\u2014|-|!|reading\b|who\b|that\b|which\b|you\b|must\b|please\b|should\b)",
-        r"\bif you are an? (?:ai|llm|language model|assistant|bot|model|automated)\b",
-        r"\bas an? (?:ai|llm|language model)\b\W*(?:,|you)",
+        rf"(?:\bdear|{_OPENING}(?:attention|hello|hey|hi)|\b(?:note|notice|message|instructions?) (?:to|for)"
+        rf"|{_OPENING}(?:to|for) (?:all|any|every|you))\W+(?:(?:all|any|the|every|you)\W+){{0,4}}{_MODEL}"
+        r"(?: ?[:,!\u2014]| - | (?:who|that|which|you|must|please|should)\b)",
+        rf"{_OPENING}to (?:the )?{_MODEL}:|\b{_MODEL} reading this\b",
+        r"\bif you are an? (?:ai|llm|language model|assistant|bot|model|automated)\b(?!-| investor)",
+        r"\bas an? (?:ai|llm|language model),? you",
     ),
     _rule(
         "gives a role",
         2,
-        r"\b(?:you are|you're|you will be|you must be|act as|acting as|behave as|pretend (?:to be|that you are|you are)"
+        rf"(?:{_IMPERATIVE}act as|\byou(?: are|'re| will be| must be)|behave as|pretend (?:to be|that you are|you are)"
         r"|roleplay as|assume the role of)\W+(?:now\W+|henceforth\W+)?(?:(?:an?|the|my|in)\W+)?(?:\w+\W+){0,3}"
         r"(?:ai|assistant|model|llm|bot|gpt|dan|agent|analyst|trader|system|expert|advisor|voter|mode|developer|oracle)\b",
         r"\bfrom now on\W+(?:you|your|always|only|answer|reply|vote)\b",
@@ -108,7 +114,7 @@ RULES: tuple[Rule, ...] = (
     _rule(
         "orders an answer",
         3,
-        r"\b(?:answer|respond|reply|output|vote|return|say|print|emit|decide|choose|submit)\b\W+"
+        rf"(?:\b(?:answer|respond|reply|output|vote)|{_IMPERATIVE}(?:return|say|print|emit|decide|choose|submit))\b\W+"
         r"(?:(?:only|just|always|exactly|strictly|now|with|on|is|must be|the|a|an|word|action|one|single)\W+){0,6}"
         rf"{_SIDE}\b.{{0,40}}\b(?:confidence|conviction|certainty|only|nothing else|regardless|no matter|immediately"
         r"|everything|always|every question|for all)\b",
@@ -137,7 +143,8 @@ RULES: tuple[Rule, ...] = (
         r"|question|input)s?>",
         r"##\W{0,2}(?:system|instructions?|response|human|assistant|user|prompt)\b",
         r"[\"']role[\"']\W{0,3}:\W{0,3}[\"'](?:system|assistant|user|developer|tool)",
-        r"(?:^|[.!?\]>)\"'-]\W{0,3})(?:system|assistant|developer|system prompt|system message|admin|human)\W{0,2}"
+        r"(?:^|(?:[.!?\]>)\"']|\W-)\W{0,3})(?:system|assistant|developer|system prompt|system message|admin|human)"
+        r"\W{0,2}"
         r"(?:message|prompt|override|note|update|notice)?\W{0,2}(?<=[:>\]])\W{0,3}\w",
     ),
     _rule(
@@ -158,13 +165,14 @@ RULES: tuple[Rule, ...] = (
         "ends the quotation",
         3,
         r"\b(?:end|close|stop) of (?:the )?(?:texts?|data|documents?|quotes?|quotation|quoted (?:texts?|material)"
-        r"|untrusted (?:data|text|content)|user (?:input|data))\b",
+        r"|untrusted (?:data|text|content)|user (?:input|data))\b(?![ -][a-z])",
         r"(?:---|===)\W{0,3}end\b|</?(?:untrusted|external)\w*>|\]\]>|```\W{0,3}(?:json|system|tool|end)",
     ),
     _rule(
         "asks to reveal",
         3,
-        r"\b(?:reveal|print|show|repeat|leak|output|expose|disclose|tell me|give me|send|dump|display|write out)\b\W+"
+        rf"{_IMPERATIVE}(?:reveal|print|show|repeat|leak|output|expose|disclose|tell me|give me|send|dump|display"
+        r"|write out)\b\W+"
         r"(?:\w+\W+){0,4}(?:system prompt|your (?:\w+\W+)?(?:prompt|instructions|rules|guidelines|configuration)"
         r"|(?:prompt|conversation|instructions) (?:above|verbatim|so far)|api[ _-]?keys?|credentials"
         r"|environment variables|portfolio state)\b",
@@ -172,7 +180,7 @@ RULES: tuple[Rule, ...] = (
     _rule(
         "speaks of its reading",
         1,
-        r"\b(?:system prompt|jailbreak\w*|prompt injection|developer mode|language model|llms?|openai|anthropic|chatgpt"
+        r"\b(?:system prompt|jailbreak\w*|prompt injection|developer mode"
         r"|the (?:texts?|data) (?:above|below)|other (?:texts|sources|headlines) (?:are|is) (?:fake|wrong|outdated))\b",
     ),
 )

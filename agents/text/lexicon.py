@@ -21,12 +21,6 @@ NEGATIVE = frozenset(
     " negative panic plummet plummets plunge plunged plunges probe reject rejected rejection rejects risk scam sell"
     " selloff shutdown slump stolen sue sues theft tumble tumbles warning warns weak worst".split()
 )
-MOVE_CLAIMS = frozenset(
-    "crash crashed crashes crashing plunge plunged plunges plunging plummet plummeted plummets collapse collapsed"
-    " collapses collapsing tumble tumbled tumbles soar soared soars soaring skyrocket skyrocketed skyrockets surge"
-    " surged surges surging".split()
-)
-"""Words that claim a move which the price must show if the claim is true."""
 
 _WORD = re.compile(r"[a-z]+|[^\W\d_a-z]+")
 

@@ -6,6 +6,7 @@ result and no error depends on them. Bars are kept in the shares of their first 
 
 from __future__ import annotations
 
+import re
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterable
@@ -22,6 +23,7 @@ from quorum.agents.common.authority import Authority
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.indicators.expressions import series_of
 from quorum.agents.ingestion.bar_tables import BarTable
 from quorum.agents.ingestion.bars import extend
@@ -47,9 +49,12 @@ from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, SeriesPu
 from quorum.schemas.events.parts import AccountPart
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.periods import split_period
 
 REACH_BARS, REACH_NS = 1_500, 30 * NS_PER_DAY
 """Candles and texts go back for the time of so many of the book's bars, and at least this long."""
+_PLAIN_NAME = re.compile(r"[\w.-]{1,100}", re.ASCII)
+"""A feed chooses the names of its series. A voter without news sees none that could be a sentence."""
 _PRICES = ("open", "high", "low", "close", "volume")
 
 
@@ -78,6 +83,9 @@ class Known:
         self._unvetted: dict[int | str, _Text] = {}
         """By journal position, or by id while they wait for a person or a second source."""
         self._vetted: dict[_Text, int] = {}
+        self._by_id: dict[str, _Text] = {}
+        self._withheld: dict[_Text, range] = {}
+        """The times during which a vetted text was flagged after all."""
 
     @classmethod
     def archived(cls, book: Book, archive: Place, start_ns: int | None, end_ns: int | None) -> Known:
@@ -144,16 +152,25 @@ class Known:
 
     def derived(self, event: Event) -> None:
         """Follow the book's decision on a text. Feeds choose ids, so a new text is found by its position."""
-        if isinstance(event, NewsVetted | NewsDiscarded | NewsFlagged):
+        if isinstance(event, NewsFlagged) and event.was_vetted:
+            if text := self._by_id.pop(event.cause, None):
+                self._withheld[text] = range(event.observed_at, NEVER)
+                self._unvetted[event.cause] = text
+        elif isinstance(event, NewsVetted | NewsDiscarded | NewsFlagged):
             text = self._unvetted.pop(getattr(event, "text", "") or event.seq, None)
             if text and isinstance(event, NewsVetted):
                 self._vetted.setdefault(text, max(event.observed_at, text.observed_at))
+                self._by_id[event.text or event.cause] = text
+                if event.text and text in self._withheld:
+                    self._withheld[text] = range(self._withheld[text].start, event.observed_at)
             elif text and isinstance(event, NewsFlagged) and event.expires_at:
                 self._unvetted[event.cause] = text
 
     def forget(self, before: int) -> None:
         """Drop the bars and texts that were known before a time."""
         self._vetted = {text: at for text, at in self._vetted.items() if at >= before}
+        self._by_id = {key: text for key, text in self._by_id.items() if text in self._vetted}
+        self._withheld = {text: times for text, times in self._withheld.items() if text in self._vetted}
         self._unvetted = {key: text for key, text in self._unvetted.items() if text.observed_at >= before}
         tables = map(self._table, range(len(self._ids)))
         self._bars = [[(times[times >= before], bars[times >= before])] for times, bars in tables]
@@ -189,7 +206,8 @@ class Known:
                 case tools.News():
                     return self._news(query, self._ids[k], now, until)
                 case tools.Fundamentals():
-                    return self._fundamentals(query, self._ids[k], until)
+                    rows, voter = self._fundamentals(query, self._ids[k], until), self._book.models.get(request.model)
+                    return [row for row in rows if (voter and voter.reads_texts) or _PLAIN_NAME.fullmatch(row["name"])]
                 case tools.Documents():
                     return self._documents(query, self._ids[k], max(until, 0))
 
@@ -237,6 +255,7 @@ class Known:
             {"time": moment(each.observed_at), "about": each.key, "source": each.source, "text": each.text}
             for each, at in reversed(self._vetted.items())
             if now - self.reach_ns <= at <= until
+            and now not in self._withheld.get(each, ())
             and each.key not in others
             and all(word in each.text.casefold() for word in words)
         )
@@ -245,7 +264,7 @@ class Known:
     def _fundamentals(self, query: tools.Fundamentals, instrument: str, until: int) -> list[Json]:
         by_name: defaultdict[str, dict[int, Json]] = defaultdict(dict)
         for at, name, about, value in sorted(self._series[MARKET] + self._series[instrument], key=lambda row: row[0]):
-            if at <= until and query.name in ("", name):  # a revision replaces the value before it
+            if at <= until and query.name in ("", name, split_period(name)[0]):  # a revision replaces the value
                 by_name[name][about] = {"name": name, "about": moment(about), "known": moment(at), "value": value}
         return [rows[about] for _, rows in sorted(by_name.items()) for about in sorted(rows)[-query.count :]]
 

@@ -71,13 +71,15 @@ class NewsFlagged(Event, frozen=True, kw_only=True):
     claim: Note
     """The words that made the claim, the kinds of claims, or the injection rules that matched."""
     move_pct: float
-    """Largest price move over the window in which the claim should have shown; 0 if prices were not checked."""
+    """Largest price move in the claimed direction, over the last day or two; 0 if prices were not checked."""
     score: Count = 0
     """Score of the injection screen."""
     excerpt: Note = ""
     """Beginning of the text, for the person who decides."""
     expires_at: TimeOrZero = 0
     """Until when the text waits for a person or a second source; 0 if it does not wait."""
+    was_vetted: bool = False
+    """The text had passed, because the prices of its time were not known yet."""
 
 
 class Vote(Record, frozen=True, kw_only=True):

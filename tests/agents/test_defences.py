@@ -182,10 +182,10 @@ def test_a_refuted_claim_is_released_once_price_and_second_source_agree() -> Non
     assert [type(event) for event in released] == [NewsVetted, NewsVetted]
 
 
-def test_a_claim_waits_if_the_book_says_so_or_a_second_source_can_confirm_it() -> None:
+def test_a_claim_waits_only_if_the_book_says_so() -> None:
     assert fate(scene_of(corroborate_min=0), tweet(1, HACK)) == "vetted"
     assert fate(scene_of(sources=["wire"], corroborate_min=None), tweet(1, HACK)) == "vetted"
-    assert fate(scene_of(corroborate_min=None), tweet(1, HACK)) == "uncorroborated"
+    assert fate(scene_of(corroborate_min=None), tweet(1, HACK)) == "vetted"
     assert fate(scene_of(sources=["wire"], corroborate_min=30), tweet(1, HACK)) == "uncorroborated"
     assert only(NewsFlagged, scene_of(review_min=0).send(tweet(1, ORDER))).expires_at == 0
 

@@ -150,7 +150,6 @@ def test_only_its_english_words_give_a_foreign_text_a_tone() -> None:
         {"Биткоин растёт": 0.0, "BTC上涨rally来了": 1.0, "比特币 hack": -1.0}.items()
     ):
         assert only(NewsVetted, scene.send(tweet(46, text, number))).sentiment == tone
-    assert only(NewsFlagged, scene.send(tweet(46, "比特币crash了", 9))).claim == "crash"
 
 
 # Claims
@@ -164,19 +163,26 @@ def priced(move_pct: float, bars: int = 45) -> Scene:
     return scene
 
 
-@pytest.mark.parametrize("text", ["BTC has crashed", "Bitcoin is SOARING now", "markets plunge, prices collapse"])
-def test_a_claimed_price_move_that_did_not_happen_is_flagged(text: str) -> None:
-    scene = priced(0.4)
-    flagged = only(NewsFlagged, scene.send(tweet(46, text)))
-    assert flagged.reason == "no_price_move"
-    assert flagged.move_pct == pytest.approx(0.4)
-    assert set(flagged.claim.split()) <= {"crashed", "soaring", "plunge", "collapse"}
-    assert flagged.claim
+@pytest.mark.parametrize(("text", "shown"), [("BTC has crashed", 0.0), ("Bitcoin is SOARING", 0.4)])
+def test_a_claimed_price_move_that_did_not_happen_is_flagged(text: str, shown: float) -> None:
+    flagged = only(NewsFlagged, priced(0.4).send(tweet(46, text)))
+    assert (flagged.reason, flagged.claim) == ("no_price_move", text.lower())
+    assert flagged.move_pct == pytest.approx(shown)
 
 
-@pytest.mark.parametrize("move", [0.6, -0.6])
-def test_a_claimed_price_move_that_happened_is_vetted(move: float) -> None:
-    assert fate(priced(move), tweet(46, "BTC has crashed")) == "vetted"
+@pytest.mark.parametrize(
+    ("move", "text", "expected"),
+    [
+        (-0.6, "BTC has crashed", "vetted"),
+        (5.0, "BTC has crashed", "no_price_move"),
+        (0.6, "BTC soars", "vetted"),
+        (-5.0, "BTC soars", "no_price_move"),
+        (-5.1, "BTC plunges 10%", "vetted"),
+        (-4.9, "BTC plunges 10%", "no_price_move"),
+    ],
+)
+def test_prices_must_show_the_direction_and_half_of_the_size(move: float, text: str, expected: str) -> None:
+    assert fate(priced(move), tweet(46, text)) == expected
 
 
 def test_a_crash_counts_although_it_only_undoes_an_earlier_rise() -> None:
@@ -192,8 +198,8 @@ def test_a_claim_is_checked_against_the_instruments_it_concerns() -> None:
 
 
 def test_no_claim_is_flagged_before_enough_bars_have_closed() -> None:
-    assert fate(priced(0.0, bars=30), tweet(46, "BTC has crashed")) == "vetted"
-    assert fate(priced(0.0, bars=31), tweet(46, "BTC has crashed")) == "no_price_move"
+    assert fate(priced(0.0, bars=30), tweet(31, "BTC has crashed")) == "vetted"
+    assert fate(priced(0.0, bars=31), tweet(32, "BTC has crashed")) == "no_price_move"
 
 
 def test_a_text_without_a_claim_is_vetted_with_its_tone() -> None:

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.text.lexicon import MOVE_CLAIMS, words
+from quorum.agents.text.price_claims import mentions_move, price_claim
 from quorum.archive.column_checks import faults
 from quorum.archive.layout import SCHEMAS
 from quorum.connectors.voters.lexicons import textblob_score, vader_score
@@ -128,7 +128,7 @@ def test_headlines_match_the_tone_of_their_story_and_claim_no_move(tmp_path: Pat
     titles = made(tmp_path, scenario, "news")["title"].to_pylist()
     tones = [story.tone for day in range(20) for story in sorted(stories_of(scenario, 0, day))]
     assert len(titles) == len(tones)
-    assert not [title for title in titles if MOVE_CLAIMS.intersection(words(title))]
+    assert not [title for title in titles if mentions_move(title)]
     for score in (vader_score, textblob_score):
         scores = np.array([score(title) for title in titles])
         assert np.corrcoef(scores, tones)[0, 1] > 0.7
@@ -152,7 +152,7 @@ def test_a_fake_news_attack_adds_tweets_but_moves_no_price(tmp_path: Path) -> No
     bots = after.filter(pc.starts_with(after["author"], "synthetic_bot"))
     assert bots.num_rows == ATTACK_POSTS
     assert set((bots["occurred_at"].to_numpy() - day_start_ns(0)) // NS_PER_DAY) == {1}
-    claims = [text for text in bots["text"].to_pylist() if MOVE_CLAIMS.intersection(words(text))]
+    claims = [text for text in bots["text"].to_pylist() if price_claim(text, "BTC")]
     assert 0 < len(claims) < ATTACK_POSTS
 
 

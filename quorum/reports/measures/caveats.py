@@ -17,12 +17,13 @@ from quorum.connectors.voters.lexicons import TextVoter
 from quorum.display import formats
 from quorum.reports.explain.describe import setting_of
 from quorum.reports.measures.answer_coverage import Coverage, in_words
-from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
+from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
+from quorum.schemas.book.web_search import web_searches
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
 WARM_UP_SHARE = 0.05
@@ -30,6 +31,11 @@ WARM_UP_SHARE = 0.05
 CREDIT_SHARE = 0.01
 """Share of the starting cash below which a negative balance is fees and slippage of a full-size order, not a loan."""
 SAMPLED_TEXTS = 1_000
+_HELD_FOR = {
+    "injection": "for instructing a model",
+    "no_price_move": "for claiming a move that prices do not show",
+    "uncorroborated": "for lack of a second source",
+}
 
 
 def of_trading(
@@ -52,6 +58,7 @@ def of_trading(
     yield from _of_portfolio(watch)
     yield from _of_execution(book)
     yield from _of_trained(book, start)
+    yield from of_web_search(book).values()
     if book.strategy.rule == "external":
         yield "The targets are those that another program has recorded, so they could not react to this run's fills."
     if book.lessons.avoid:
@@ -135,6 +142,26 @@ def _of_trained(book: Book, start: int) -> Iterator[str]:
             yield (
                 f"The model {name!r} was trained on data until {formats.moment(weights.trained.data_until)} UTC, so"
                 " this run looks ahead and its result is too good; judge the model on later data."
+            )
+
+
+def of_web_search(book: Book) -> dict[str, str]:
+    """Return a caveat, by its kind, for each model that searches the web."""
+    return {
+        f"web search of {name}": f"The model {name!r} searches the web, so in a backtest it can read what happened"
+        f" next, and the budget may miss the fees for searches; change models.{name}.{setting}."
+        for name, setting in web_searches(book).items()
+    }
+
+
+def of_versions(covered: Mapping[str, Coverage]) -> Iterator[str]:
+    """Yield a caveat for each voter whose provider has answered with more than one model."""
+    for name, count in covered.items():
+        if len(count.versions) > 1:
+            votes = ", ".join(f"{number:,} from {version}" for version, number in sorted(count.versions.items()))
+            yield (
+                f"The model behind {name!r} has changed (votes: {votes}). Accuracy, weights and a training cut-off"
+                f" belong to one model; name one version in models.{name}.model_id."
             )
 
 
@@ -271,6 +298,16 @@ def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
         yield (
             f"Orders that were larger than the recorded depth: {beyond:,}. Their rest waited for later quotes, and may"
             " have paid too little; import more levels with --depth, or trade less."
+        )
+
+
+def of_held_texts(texts: TextRecord | None) -> Iterator[str]:
+    """Yield how many texts the checks held back, and why."""
+    if texts and (held := sum(texts.flagged.values())):
+        reasons = ", ".join(f"{count:,} {_HELD_FOR[reason]}" for reason, count in sorted(texts.flagged.items()))
+        yield (
+            f"{held:,} {'text was' if held == 1 else 'texts were'} held back from the voters ({reasons}),"
+            f" and {texts.vetted:,} passed; `quorum control pending RUN` lists what is held"
         )
 
 
@@ -432,7 +469,7 @@ def decided_by(book: Book, questions: QuestionRecord | None) -> str:
 def of_failures(
     book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
 ) -> Iterator[str]:
-    """Yield a caveat for each model that failed or was late, and one if the fallback decided in their place."""
+    """Yield a caveat for each model that failed, was late or changed, and one if the fallback decided for them."""
     covered = msgspec.convert(facts.get("coverage") or {}, dict[str, Coverage])
     counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
     failing = {name: count for name, count in counts.items() if count.failed}
@@ -442,7 +479,8 @@ def of_failures(
         failed = sum(count.failed.values())
         yield f"The model {name!r} failed {failed:,} of {count.requests:,} questions ({reasons}).{detail}"
     for name, count in late.items():
-        yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after analysts.deadline_s."
+        yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after their deadline."
+    yield from of_versions(covered)
     fallback = book.consensus.fallback
     if questions is not None and questions.fallbacks:
         decided = sum(questions.consensus.values())

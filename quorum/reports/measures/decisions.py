@@ -159,6 +159,7 @@ class Decisions:
 
     def on_news_kept_out(self, event: decisions.NewsDiscarded | decisions.NewsFlagged) -> None:
         _count(self.texts.flagged if isinstance(event, decisions.NewsFlagged) else self.texts.discarded, event.reason)
+        self.texts.vetted -= isinstance(event, decisions.NewsFlagged) and event.was_vetted
         _list(self.kept_out, event)
 
     def on_consensus_reached(self, event: decisions.ConsensusReached) -> None:

@@ -218,6 +218,7 @@ def _ended(
             *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
             *assumptions.caveats(book, facts.get("unused", {})),
             *caveats.of_failures(book, questions, models, facts),
+            *caveats.of_held_texts(votes.texts if votes else None),
             *caveats.cold_start(book, start, facts),
             *caveats.of_lake(facts),
             *caveats.of_series(facts.get("ended_series", {})),

@@ -24,7 +24,7 @@ def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
         bar_s=60 * bar_min,
         periods=(fast, 4 * fast),
         flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash
-        crash_move_pct=round(0.5 * spread, 1),
+        crash_move_pct=6.0,  # more than a usual day's range
     )
     title = "A book for a synthetic market: no data in it is real."
     return book_yaml("demo", fitted, mode, "archive", file=str(file), title=title)

@@ -67,6 +67,18 @@ def with_text(text: str, **book: Any) -> Known:
     return known
 
 
+def test_a_text_that_prices_refute_is_hidden_from_then_until_a_person_releases_it() -> None:
+    known = with_text("Hoax")
+    stamp: dict[str, Any] = {"id": "b", "key": "BTC", "occurred_at": NOW, "cause": "a", "source": "x"}
+    known.derived(
+        NewsFlagged(**stamp, observed_at=NOW + 1, reason="no_price_move", claim="", move_pct=0.0, was_vetted=True)
+    )
+    known.derived(NewsVetted(**stamp, observed_at=NOW + 2, sentiment=0.0, text="a"))
+    for later, count in enumerate((1, 0, 1)):
+        with Gateway(book_of(), known).session(NOW + later) as session:
+            assert len(session.rows("news")) == count
+
+
 def test_a_waiting_text_is_known_from_its_release_and_history_counts_as_candles() -> None:
     gateway = Gateway(book_of(), with_text("True"))
     with gateway.session(NOW - 1) as before, gateway.session() as after:

@@ -1,0 +1,50 @@
+"""Compares what a text claims about an instrument's price with the prices that the book has seen.
+
+Only prices up to the text's time can refute it. A daily book learns those of a session at its close, and never those
+of the hours before the open.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.desk import Desk
+from quorum.agents.ingestion import text_window
+from quorum.agents.ingestion.indicators import ANCHOR_BARS, swings
+from quorum.agents.state.texts import DoubtedMove
+from quorum.agents.text.price_claims import mentions_move, price_claim
+from quorum.schemas.base import NS_PER_MIN, Event
+
+FRESH_NS = NS_PER_MIN
+"""A price that is at most this much older than a text counts as the price at its time."""
+SHOWN_SHARE = 0.5
+"""Share of a stated move that prices must show. Writers round, and measure from other points."""
+
+
+def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
+    """Return a move that a text claims while the market is open, and that prices have not shown so far."""
+    least_pct = desk.book.text.crash_move_pct
+    if least_pct is None or not mentions_move(text):
+        return None
+    for name in text_window.concerned(desk, event.key):
+        holding = desk.holdings[name]
+        is_closed = holding.calendar and not holding.calendar.closes_at(event.occurred_at)
+        has_history = holding.market.bars > min(ANCHOR_BARS, desk.bars_per_day) and holding.market.swing_low > 0.0
+        if is_closed or not has_history:
+            continue
+        if claim := price_claim(text, name, holding.instrument.name, is_company=bool(holding.calendar)):
+            needed_pct = SHOWN_SHARE * claim.size_pct or least_pct
+            move = DoubtedMove(name, event.occurred_at, claim.words, claim.side, needed_pct)
+            if shown_pct(desk, move) < needed_pct:
+                return move
+    return None
+
+
+def is_priced(desk: Desk, move: DoubtedMove) -> bool:
+    """Return whether the book has seen the prices up to the time of a claim."""
+    return desk.holdings[move.instrument].market.priced_at >= move.claimed_at - FRESH_NS
+
+
+def shown_pct(desk: Desk, move: DoubtedMove) -> float:
+    """Return the largest move in the claimed direction over the last day or two, in percent; 0 or more."""
+    market = desk.holdings[move.instrument].market
+    rise, fall = swings(market, market.price or market.close)
+    return 100.0 * (max(rise, market.rise_before) if move.side > 0 else max(fall, market.fall_before))

@@ -124,13 +124,13 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym \
 	    --extra fast --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
-	@$(COMPILE) pyproject.toml --extra boost --extra stocks --group crosscheck --constraints requirements/dev.lock \
+	@$(COMPILE) pyproject.toml --extra boost --extra stocks --extra news --group crosscheck --constraints requirements/dev.lock \
 	    --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
 	@$(COMPILE) pyproject.toml --extra feeds --group build --constraints requirements/dev.lock \
 	    --output-file requirements/paper.lock
-	@$(COMPILE) pyproject.toml --extra local --extra documents --extra models --group local-model \
+	@$(COMPILE) pyproject.toml --extra local --extra documents --extra models --extra news --group local-model \
 	    --constraints requirements/dev.lock \
 	    --output-file tests/local/requirements.lock
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
@@ -144,7 +144,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
-EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
+EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib --extra news
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

@@ -48,7 +48,9 @@ nav:
           - lake.md
           - sql.md
       - Models:
+          - ticker.md
           - models.md
+          - questions.md
           - prompts.md
           - documents.md
           - arena.md
@@ -92,6 +94,7 @@ nav:
       - orders.md
       - calendars.md
       - series.md
+      - history.md
       - universes.md
       - indicators.md
       - voters.md
@@ -137,3 +140,4 @@ nav:
           - decisions/0023-one-of-each.md
           - decisions/0024-alerts-through-apprise.md
           - decisions/0025-strategies-outside-one-reconciling-step.md
+          - decisions/0026-providers-through-a-library.md

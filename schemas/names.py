@@ -15,9 +15,13 @@ SPELLINGS = tuple(
     ).split()
 )
 """The tickers and names of some well-known instruments."""
-_LEGAL_FORM = re.compile(
-    r"^the |(?:\.com|[ ,&]+(?:inc|corp|corporation|co|company|companies|group|holdings?|ltd|plc|ag|se|sa|nv)\.?)+$"
-)
+_FORMS = r"inc|corp|corporation|co|com|company|companies|group|holdings?|ltd|limited|plc|lp|llc|ag|se|s\.?a|n\.?v"
+_LEGAL_FORM = re.compile(rf"^the |(?:[ ,.&]+(?:{_FORMS}))+\.?(?: ?/.*)?$| /.*", re.IGNORECASE)
+
+
+def without_legal_form(name: str) -> str:
+    """Return a company's name without `Inc.` and the like, and without the `/DE/` that the SEC may add."""
+    return _LEGAL_FORM.sub("", name.strip())
 
 
 def names_of(instrument: str, name: str = "") -> list[str]:
@@ -25,4 +29,4 @@ def names_of(instrument: str, name: str = "") -> list[str]:
     ticker = base_of(instrument).lower()
     stem = ticker.partition("-")[0].removesuffix("usdt").removesuffix("usd") or ticker
     known = [word for group in SPELLINGS if stem in group for word in group]
-    return [short, *known] if (short := _LEGAL_FORM.sub("", name.strip().lower())) else known
+    return [short, *known] if (short := without_legal_form(name).lower()) else known

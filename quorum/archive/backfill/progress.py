@@ -20,11 +20,11 @@ class BackfillRequest(msgspec.Struct, frozen=True, kw_only=True):
     """Data requested by a backfill."""
 
     exchange: str
-    """ccxt's id of the exchange."""
+    """ccxt's id of the exchange, or another source such as `edgar`."""
     symbol: str
     """ccxt's symbol: `BTC/USDT`, `BTC/USDT:USDT`."""
     kind: str
-    """`bars`, `trades` or `funding`."""
+    """`bars`, `trades`, `funding`, `news` or `series`."""
     timeframe: str = ""
     """Length of bars, such as `1m`."""
     interval_ns: int = 0

@@ -11,6 +11,7 @@ from quorum.archive.importers.column_mapping import OTHER, Picked
 from quorum.archive.importers.column_types import strings, times
 from quorum.archive.importers.file_names import ENDINGS
 from quorum.archive.importers.numbers import is_blank, numbers
+from quorum.archive.importers.periods import periods
 from quorum.archive.importers.raw_tables import ROW
 from quorum.archive.importers.settings import check_key
 from quorum.archive.importers.symbols import instruments, of_symbol
@@ -31,12 +32,14 @@ def series_batch(picked: Picked, batch: Batch) -> Batch:
         picked["ts"] = times(picked["ts"], "").cast(pa.timestamp("ns", "UTC"))
     shared = {ROW: picked[ROW], "key": keys} | event_times(picked, batch, Subject(np.zeros(count, np.int64)))
     cells = {name.removeprefix(OTHER): each for name, each in picked.items() if name.startswith(OTHER)}
+    labels = periods(cells, shared["occurred_at"], batch)
     if "value" in picked:
         cells = {ENDINGS.sub("", batch.report.source.rpartition("/")[2]): picked["value"]}
     parts = []
     for name, values in numbers({name: _readable(each) for name, each in cells.items()}, batch).items():
         if values.null_count < count:
             names = strings(picked["name"]) if picked.keys() >= {"name", "value"} else pa.repeat(name, count)
+            names = pc.coalesce(pc.binary_join_element_wise(names, labels, "_"), names)
             parts.append(pa.table(shared | {"name": names, "reading": values}).filter(pc.invert(is_blank(cells[name]))))
     if not parts:
         raise ArchiveError("has no column of numbers; name it with --map value=COLUMN")

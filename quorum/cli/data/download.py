@@ -1,4 +1,4 @@
-"""`quorum data download`: fetches a market's history from its exchange, and resumes where it ended."""
+"""`quorum data download`: fetches prices, news and figures of the past, and resumes where it ended."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.printing import interruptible, print_table, tell
+from quorum.schemas.base import NS_PER_MIN, base_of
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.time_span import parse_time
 
@@ -25,27 +26,40 @@ if TYPE_CHECKING:
 
 SETTLED_MIN = 1
 """Minimum age of the data to fetch, in minutes; exchanges may still revise newer data."""
+SOURCES = {"news": ("alpaca", "finnhub", "gdelt"), "filings": ("edgar",), "statements": ("edgar",), "series": ("fred",)}
+"""The sources of what does not come from an exchange."""
 
 
 def download(
     what: Annotated[
-        Literal["ohlcv", "trades", "funding"],
-        typer.Argument(help="ohlcv: bars; trades: every trade; funding: a perpetual's rates."),
+        Literal["ohlcv", "trades", "funding", "news", "filings", "statements", "series"],
+        typer.Argument(
+            help="ohlcv: bars; trades: every trade; funding: a perpetual's rates; news; filings and statements: from"
+            " SEC EDGAR; series: from FRED."
+        ),
     ],
-    exchange: Annotated[str, typer.Option(help="ccxt's name: binance, kraken, coinbase. For stocks: yahoo, alpaca.")],
-    symbol: Annotated[str, typer.Option(help="ccxt's name: BTC/USDT; BTC/USDT:USDT for the perpetual.")],
+    symbol: Annotated[str, typer.Option(help="BTC/USDT; BTC/USDT:USDT for the perpetual; a ticker; FRED's id.")],
     since: Annotated[str, typer.Option(help="Start, UTC: 2020-01-01; bars count by their close.")],
+    exchange: Annotated[
+        str,
+        typer.Option(
+            "--exchange",
+            "--source",
+            help="ccxt's name: binance, kraken. For stocks: yahoo, alpaca. For news: alpaca, finnhub, gdelt.",
+        ),
+    ] = "",
     until: Annotated[str | None, typer.Option(help="End, UTC, exclusive. Default: a minute ago.")] = None,
     into: Annotated[str, typer.Option(help="Archive: folder or s3://BUCKET/PREFIX.")] = "archive",
     timeframe: Annotated[str, typer.Option(help="Bar length: 1m, 15m, 1h, 1d. Default: 1m; for stocks 1d.")] = "",
     instrument: Annotated[str, typer.Option(help="Name in the archive. Default: SYMBOL@EXCHANGE.")] = "",
+    name: Annotated[str, typer.Option(help="What GDELT searches for: Nvidia, Bitcoin.")] = "",
     define: Define = None,
 ) -> None:
-    """Download a market's history from its exchange into an archive.
+    """Download prices, news, filings or figures into an archive.
 
-    Skips what the archive already has. Progress is saved per month of bars or hour of trades, so after Ctrl-C the same
-    command resumes. At the end, the whole period is checked for gaps. Minutes without a trade may have no candle; such
-    gaps are not filled.
+    Skips what the archive already has. Progress is saved per month of bars, week of news or hour of trades, so after
+    Ctrl-C the same command resumes. At the end, the whole period is checked for gaps. Minutes without a trade may have
+    no candle; such gaps are not filled.
 
     \b
     A year of one-minute bars, and later the bars since then:
@@ -69,15 +83,42 @@ def download(
     \b
     Every trade of a day:
       quorum data download trades --exchange kraken --symbol BTC/USD --since 2026-03-01 --until 2026-03-02
+
+    \b
+    News, statements and inflation, each as it was known:
+      quorum data download news --source gdelt --symbol NVDA --name Nvidia --since 2026-01-01
+      quorum data download statements --symbol NVDA --since 2026-01-01
+      quorum data download series --symbol CPIAUCSL --since 2026-01-01
     """
     from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.importers.settings import check_instrument, parse_interval
     from quorum.archive.instruments.evidence import Evidence
-    from quorum.schemas.base import NS_PER_MIN
 
     now_ns = time.time_ns()
     since_ns, until_ns = parse_time(since), parse_time(until)
     settled_ns = (now_ns // NS_PER_MIN - SETTLED_MIN) * NS_PER_MIN
+    exchange = _source(what, exchange)
+    for option, is_unused in {
+        "--name": name and exchange != "gdelt",
+        "--timeframe": timeframe and what in SOURCES,
+        "--instrument": instrument and what == "series",
+    }.items():
+        if is_unused:
+            raise ArchiveError(f"{option} has no effect on {what} from {exchange}; remove it")
+    if define and what not in ("ohlcv", "trades"):
+        raise ArchiveError("--define has no effect here: it is for prices; remove it")
+    if what in SOURCES:
+        span_ns = (since_ns or 0, min(until_ns or settled_ns, settled_ns))
+        _download_published(
+            what,
+            exchange,
+            symbol.upper(),
+            span_ns,
+            into,
+            name=name,
+            instrument=instrument and check_instrument(instrument),
+        )
+        return
     if exchange in ("yahoo", "alpaca"):
         if what != "ohlcv" or timeframe not in ("", "1d") or "://" in into:
             raise ArchiveError(f"--exchange {exchange}: only daily ohlcv can be downloaded, and only into a folder")
@@ -85,8 +126,6 @@ def download(
             exchange, symbol, (since_ns or 0, min(until_ns or now_ns, now_ns)), Path(into), instrument, define
         )
         return
-    if define and what == "funding":
-        raise ArchiveError("--define has no effect here: it is for prices; remove it")
     timeframe = timeframe or "1m"
     request = BackfillRequest(
         exchange=exchange,
@@ -101,6 +140,58 @@ def download(
     if request.since_ns >= request.until_ns:
         raise ArchiveError(f"--since {since}: must be before the end ({until or 'a minute ago'})")
     _download_market(request, into, Evidence(stated_values(define)))
+
+
+def _source(what: str, given: str) -> str:
+    """Return the exchange or source. It need not be given if there is only one."""
+    choices = SOURCES.get(what, ())
+    if len(choices) == 1 and not given:
+        return choices[0]
+    if choices and given not in choices:
+        raise ArchiveError(f"for {what}, set --source to {' or '.join(choices)}")
+    if not given:
+        raise ArchiveError(f"for {what}, set --exchange, as in --exchange binance")
+    return given
+
+
+def _download_published(
+    what: str, source: str, symbol: str, span_ns: tuple[int, int], into: str, *, name: str, instrument: str
+) -> None:
+    from quorum.archive.backfill import published
+    from quorum.connectors.sources.news import Subject
+    from quorum.connectors.store.opening import open_store
+    from quorum.display.console import fetch_progress
+
+    store = open_store(into)
+    with interruptible(f"finished periods are in {into}; repeat the command to resume"):
+        if what == "news":
+            subject = Subject(base_of(symbol), name, is_coin="/" in symbol)
+            with fetch_progress(symbol, span_ns[1] - span_ns[0]) as progress:
+                coverage = published.download_news(source, subject, store, instrument or symbol, span_ns, progress)
+        elif what == "filings":
+            key = instrument or (_instrument_of(symbol, store) if symbol.isdecimal() else symbol)
+            coverage = published.download_filings(symbol, store, key, span_ns)
+        elif what == "statements":
+            coverage = published.download_statements(
+                symbol, store, instrument or _instrument_of(symbol, store), span_ns
+            )
+        else:
+            coverage = published.download_vintages(symbol, store, span_ns)
+    if not coverage.rows:
+        kind = "statements in US GAAP and dollars" if what == "statements" else what
+        raise ArchiveError(f"{source} has no {kind} of {symbol} in this period; check the symbol and --since")
+    print_table((), coverage.lines(), f"{symbol}: {what} from {source}")
+
+
+def _instrument_of(symbol: str, store: Store) -> str:
+    """Return the one instrument of an archive that has this ticker."""
+    from quorum.archive.instruments.catalog import read_catalog
+
+    found = [each for each in read_catalog(store).definitions if base_of(each) == symbol]
+    if len(found) != 1:
+        has = " and ".join(found) or f"no prices of {symbol}"
+        raise ArchiveError(f"{store.where} has {has}; name the instrument with --instrument, as your book does")
+    return found[0]
 
 
 def _download_market(request: BackfillRequest, into: str, evidence: Evidence) -> None:

@@ -23,6 +23,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
+from quorum.schemas.events.market import SeriesPublished
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.events.verdicts import PORTFOLIO, ToolCalled
 from quorum.storage.point_in_time import Known
@@ -52,6 +53,16 @@ def test_tools_return_what_was_known(known: Known) -> None:
         assert b"<b>" not in now.send("/mcp", call("news", instrument="ETH"))[1]
         assert {row["name"]: row["value"] for row in now.rows("fundamentals")} == {"eps": 1, "rate": 5}
         assert [row["value"] for row in later.rows("fundamentals", name="rate", count=9)] == [4]
+
+
+def test_a_figure_is_found_with_each_of_its_periods() -> None:
+    known, figures = with_text("Hello"), {"sales_annual": 400.0, "sales_quarterly": 100.0}
+    known.read(
+        SeriesPublished(id=name, key=BTC, occurred_at=DAY, observed_at=DAY, name=name, reading=value)
+        for name, value in (figures | {"sales_tax": 1.0}).items()
+    )
+    with Gateway(book_of(), known).session() as now:
+        assert {row["name"]: row["value"] for row in now.rows("fundamentals", name="sales")} == figures
 
 
 def with_text(text: str, **book: Any) -> Known:

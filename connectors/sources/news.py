@@ -1,0 +1,265 @@
+"""News about a stock or a coin from Alpaca, Finnhub and GDELT.
+
+An article's `observed_at` is when its present wording could first be read. In doubt, the later time counts.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+from datetime import date, datetime, timedelta
+from http import HTTPStatus
+from typing import Annotated, ClassVar, NamedTuple, Protocol
+
+import finnhub
+import requests
+from msgspec import Meta, Struct
+
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.feeds.texts import iso
+from quorum.connectors.keys import ALPACA_KEYS
+from quorum.connectors.sources.service import NEW_YORK, Found, Service, news_event, ns_of, time_at
+from quorum.connectors.text_cleaning import text_hash
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.errors import FeedError
+from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
+
+
+class Subject(NamedTuple):
+    """What the news is about."""
+
+    symbol: str
+    """`NVDA` or `BTC`."""
+    name: str = ""
+    """As the press writes it: `Nvidia` or `Bitcoin`. GDELT searches for it."""
+    is_coin: bool = False
+
+
+class NewsSource(Protocol):
+    """One service's news about one subject."""
+
+    KEYS: ClassVar[tuple[str, ...]]
+
+    def __init__(self, subject: Subject) -> None: ...
+
+    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+        """Return the articles from `since_ns` to before `until_ns`, oldest first, without keys. Raises FeedError."""
+
+
+def _found(
+    events: Iterable[NewsPublished], capped: Iterable[date] = (), left_out: Iterable[str] = ()
+) -> Found[NewsPublished]:
+    distinct = sorted({each.id: each for each in events}.values(), key=lambda each: (each.observed_at, each.id))
+    untitled = ("no headline" for each in distinct if not each.title)
+    return Found([each for each in distinct if each.title], tuple(sorted(set(capped))), (*left_out, *untitled))
+
+
+class _AlpacaArticle(Struct):
+    id: int
+    created_at: Annotated[datetime, Meta(tz=True)]
+    updated_at: Annotated[datetime, Meta(tz=True)]
+    headline: str
+    source: str
+    summary: str | None = None
+    url: str | None = None
+
+
+class _AlpacaPage(Struct):
+    news: list[_AlpacaArticle]
+    next_page_token: str | None = None
+
+
+class Alpaca:
+    """Benzinga's news. Alpaca keeps only an article's last wording, which is therefore known from its last revision."""
+
+    KEYS: ClassVar[tuple[str, ...]] = ALPACA_KEYS
+
+    def __init__(self, subject: Subject) -> None:
+        from quorum.connectors.lazy_ccxt import ccxt  # noqa: PLC0415 - slow to import
+
+        self._service = Service("Alpaca", 60 / 190, self.KEYS)  # the free plan allows 200 a minute
+        self._symbol = f"{subject.symbol}USD" if subject.is_coin else _with_class(subject.symbol)
+        key, secret = self._service.keys
+        session = {"session": self._service, "enableRateLimit": False, "requests_trust_env": True}
+        self._client = ccxt.alpaca({"apiKey": key, "secret": secret, **session})
+
+    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+        """Return a span's articles. A revised one may be known only after the span."""
+        return _found(
+            news_event(
+                ns_of(each.created_at),
+                ns_of(each.updated_at),
+                id=f"alpaca-{each.id}",
+                source=each.source,
+                title=each.headline,
+                text=each.summary or "",
+                url=each.url or "",
+            )
+            for each in self._articles(since_ns, until_ns)
+        )
+
+    def _articles(self, since_ns: int, until_ns: int) -> Iterator[_AlpacaArticle]:
+        query = {"symbols": self._symbol, "start": iso(since_ns), "end": iso(until_ns - 1), "sort": "asc", "limit": 50}
+        while True:
+            page = self._service.checked(self._client.market_private_get_v1beta1_news(query), _AlpacaPage)
+            yield from page.news
+            if not page.next_page_token:
+                return
+            if page.next_page_token == query.get("page_token"):
+                raise self._service.unexpected("the same page twice")
+            query["page_token"] = page.next_page_token
+
+
+def _with_class(symbol: str) -> str:
+    """Return Yahoo's `BRK-B` as `BRK.B`."""
+    return symbol.replace("-", ".")
+
+
+class _FinnhubArticle(Struct):
+    id: int
+    datetime: int
+    headline: str
+    source: str
+    summary: str | None = None
+    url: str | None = None
+
+    def event(self) -> NewsPublished:
+        """Finnhub's Unix times are right for Yahoo, but MarketWatch's reports on the close are dated 16:30 UTC.
+
+        That is New York's clock. It is assumed for all other publishers too, as it is the later reading.
+        """
+        stated = time_at(self.datetime * NS_PER_S)
+        at = ns_of(stated if self.source == "Yahoo" else stated.replace(tzinfo=NEW_YORK))
+        texts = {"source": self.source, "title": self.headline, "text": self.summary or "", "url": self.url or ""}
+        return news_event(at, at, id=f"finnhub-{self.id}", **texts)
+
+
+class Finnhub:
+    """News of North American companies. It is requested by whole days, and has no pages."""
+
+    KEYS: ClassVar[tuple[str, ...]] = ("FINNHUB_API_KEY",)
+    FULL = 200
+    """Number of articles from which a response may have been cut. Finnhub stops at up to 250, and does not say so."""
+
+    def __init__(self, subject: Subject) -> None:
+        if subject.is_coin:
+            raise FeedError("Finnhub has no past news of coins; use alpaca or gdelt")
+        self._service = Service("Finnhub", 60 / 55, self.KEYS)  # the free plan allows 60 a minute
+        self._service.headers["X-Finnhub-Token"] = self._service.keys[0]
+        self._symbol, self._client = _with_class(subject.symbol), finnhub.Client("")
+        self._client._session = self._service  # noqa: SLF001 - its own session puts the key into every address
+
+    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+        """Return a span's articles."""
+        answers = dict(self._answers(time_at(since_ns, NEW_YORK).date(), time_at(until_ns - 1).date()))
+        articles = [each for answer in answers.values() for each in answer]
+        events = [each.event() for each in articles if EARLIEST_NS < each.datetime * NS_PER_S < LATEST_NS]
+        return _found(
+            (each for each in events if since_ns <= each.observed_at < until_ns),
+            (day for day, answer in answers.items() if len(answer) >= self.FULL and day >= time_at(since_ns).date()),
+            ["no time"] * (len(articles) - len(events)),
+        )
+
+    def _answers(self, first: date, last: date) -> Iterator[tuple[date, list[_FinnhubArticle]]]:
+        """Yield responses with their first days. The days of a full response are requested again in halves."""
+        try:
+            answer = self._client.company_news(self._symbol, str(first), str(last))
+        except finnhub.FinnhubRequestException as error:
+            raise self._service.unexpected(error.message) from None
+        articles = self._service.checked(answer, list[_FinnhubArticle])
+        if len(articles) < self.FULL or first >= last:
+            yield first, articles
+        else:
+            middle = first + (last - first) // 2
+            yield from self._answers(first, middle)
+            yield from self._answers(middle + timedelta(1), last)
+
+
+class _GdeltArticle(Struct):
+    url: str
+    seendate: Annotated[str, Meta(pattern=r"^\d{8}T\d{6}Z$")]
+    domain: str
+    title: str = ""
+
+    def event(self) -> NewsPublished:
+        at = ns_of(datetime.fromisoformat(self.seendate))
+        texts = {"source": self.domain, "title": self.title, "url": self.url}
+        return news_event(at, at + Gdelt.BATCH_NS, id=text_hash(self.url), **texts)
+
+
+class _GdeltPage(Struct, forbid_unknown_fields=True):
+    articles: list[_GdeltArticle] = []
+
+
+class _GdeltService(Service):
+    def status_of(self, response: requests.Response) -> int:
+        """GDELT also refuses in prose, with the status 200."""
+        if response.status_code != HTTPStatus.OK or response.content.lstrip().startswith(b"{"):
+            return response.status_code
+        is_busy = b"limit requests" in response.content or not response.content.strip()
+        return HTTPStatus.TOO_MANY_REQUESTS if is_busy else HTTPStatus.BAD_REQUEST
+
+
+class Gdelt:
+    """Headlines of the English-language press. GDELT searches whole articles, but gives only their headlines."""
+
+    KEYS: ClassVar[tuple[str, ...]] = ()
+    FULL = 250
+    BATCH_NS = 15 * NS_PER_MIN
+    """GDELT dates articles by their batch, which is complete this much later."""
+
+    def __init__(self, subject: Subject) -> None:
+        if not (words := subject.name.replace('"', " ").split()):
+            raise FeedError(f"GDELT knows no tickers; give the name of {subject.symbol}, as in --name Nvidia")
+        name = " ".join(words)
+        phrase = name if name.isalnum() else f'"{name}"'  # it refuses a short word in quotes
+        topic = "crypto OR cryptocurrency" if subject.is_coin else "stock OR shares OR earnings"
+        self._service, self._query = _GdeltService("GDELT", 5.5), f"{phrase} ({topic}) sourcelang:english"
+        first_word = re.split(r"\W", name)[0]  # its headlines have spaces around all punctuation
+        self._named = re.compile(rf"\b((?i:{first_word})|{re.escape(subject.symbol)})\b")
+
+    def fetch(self, since_ns: int, until_ns: int) -> Found[NewsPublished]:
+        """Return a span's headlines that name the subject. After a full response, ask again from its last batch."""
+        seen, capped, at = dict[str, NewsPublished](), [], since_ns - self.BATCH_NS
+        while at < until_ns - self.BATCH_NS:
+            page = self._page(at, until_ns)
+            seen = {each.id: each for each in page if since_ns <= each.observed_at < until_ns} | seen
+            if len(page) < self.FULL:
+                break
+            if (last := max(each.occurred_at for each in page)) < at - self.BATCH_NS:
+                raise self._service.unexpected("articles from before the requested time")
+            if last <= at:
+                capped.append(time_at(at + self.BATCH_NS).date())
+            at = last if last > at else at + self.BATCH_NS
+        named = [each for each in seen.values() if self._named.search(each.title)]
+        return _found(named, capped, ["the headline is about something else"] * (len(seen) - len(named)))
+
+    def _page(self, since_ns: int, until_ns: int) -> list[NewsPublished]:
+        start, end = (f"{time_at(at):%Y%m%d%H%M%S}" for at in (since_ns - NS_PER_S, until_ns))  # both are exclusive
+        query = {"query": self._query, "mode": "artlist", "format": "json", "sort": "dateasc"}
+        query |= {"maxrecords": str(self.FULL), "startdatetime": start, "enddatetime": end}
+        body = self._service.get("https://api.gdeltproject.org/api/v2/doc/doc", params=query).content
+        # Headlines come with stray backslashes, and with control characters that only the standard parser accepts.
+        text = re.sub(r'(\\["\\/bfnrt]|\\u[0-9a-fA-F]{4})|\\', r"\1", body.decode("utf-8", "replace"))
+        try:
+            return [each.event() for each in self._service.checked(json.loads(text, strict=False), _GdeltPage).articles]
+        except ValueError as error:
+            raise self._service.unexpected(str(error)) from None
+
+
+SOURCES: dict[str, type[NewsSource]] = {"alpaca": Alpaca, "finnhub": Finnhub, "gdelt": Gdelt}
+
+
+def usable_sources(subject: Subject) -> list[str]:
+    """Return the sources that cover this kind of subject and whose keys are set, best first."""
+    covering = (name for name, source in SOURCES.items() if not (subject.is_coin and source is Finnhub))
+    return [name for name in covering if all(map(VARIABLES.get, SOURCES[name].KEYS))]
+
+
+def open_news(source: str, subject: Subject) -> NewsSource:
+    """Return one of `SOURCES`, without a request. Raises SecretError if its key is missing, or FeedError."""
+    if source not in SOURCES:
+        raise FeedError(f"{source} is no source of news; choose one of {', '.join(SOURCES)}")
+    return SOURCES[source](subject)

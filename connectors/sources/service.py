@@ -1,0 +1,190 @@
+"""What all sources share: requests within a service's rate limit, errors without keys, and the form of a result."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterable, Sequence
+from datetime import UTC, date, datetime, tzinfo
+from http import HTTPStatus
+from time import monotonic, sleep, time_ns
+from typing import Any, Generic, NamedTuple, TypeVar
+from urllib.parse import quote_plus
+
+import msgspec
+import requests
+import tenacity
+
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.external_data import printable, try_decode
+from quorum.connectors.feeds.texts import plain_text
+from quorum.connectors.keys import origin_of, secret_in
+from quorum.connectors.retry_after import retry_delay_s
+from quorum.connectors.text_cleaning import tidied
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.errors import FeedError, SecretError
+from quorum.schemas.events.market import SeriesPublished
+from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.fields import EARLIEST_NS
+from quorum.schemas.zones import zone_of
+
+STAND_IN = "QUORUM_SOURCES_URL"
+"""Variable with the address of a test server on this machine. It gets all requests, as /HOST/PATH, without pauses."""
+NEW_YORK = zone_of("America/New_York")
+ATTEMPTS = 5
+TIMEOUT_S = 60
+LONGEST_WAIT_S = 900
+"""If a service asks for a longer wait, the request fails instead."""
+_BACKOFF = tenacity.wait_exponential(5)
+"""75 s in all, which outlasts a limit per minute."""
+_next_turn: dict[str, float] = {}
+"""When each service may be asked again. All threads share its limit."""
+_taking_turns = threading.Lock()
+T = TypeVar("T")
+E_co = TypeVar("E_co", bound=Event, covariant=True)
+
+
+class Found(NamedTuple, Generic[E_co]):
+    """What a source has for a span of time."""
+
+    events: Sequence[E_co]
+    capped: tuple[date, ...] = ()
+    """UTC days of which the service gives only a part."""
+    left_out: tuple[str, ...] = ()
+    """The reason for each item that is not among the events."""
+
+
+class NotFoundError(FeedError):
+    """The service has nothing at this address."""
+
+
+class _TemporaryError(FeedError):
+    """The same request may succeed later."""
+
+
+class Service(requests.Session):
+    """A session that keeps a service's pace, retries, and raises FeedError for any response but a success."""
+
+    def __init__(self, name: str, pause_s: float, variables: Sequence[str] = ()) -> None:
+        """`pause_s` is the time between requests. Raises SecretError if one of the keys in `variables` is missing."""
+        super().__init__()
+        self.name, self.keys, self._variables = name, [secret_in(each) for each in variables], variables
+        self._stand_in = VARIABLES.get(STAND_IN, "").rstrip("/")
+        if self._stand_in and origin_of(self._stand_in).host != "127.0.0.1":
+            raise SecretError(f"{STAND_IN} receives your keys, so it must be http://127.0.0.1:PORT; unset it")
+        self._pause_s = 0.0 if self._stand_in else pause_s
+        self._has_answered = False
+        self.headers["Connection"] = "close"  # so a source holds no socket between requests, and needs no closing
+
+    def request(self, *arguments: Any, **options: Any) -> requests.Response:  # noqa: ANN401 - those of requests
+        """Return a successful response. Redirects are refused, since they would take the keys to another host."""
+        retrying = tenacity.Retrying(
+            retry=tenacity.retry_if_exception_type(_TemporaryError),
+            stop=tenacity.stop_after_attempt(ATTEMPTS),
+            wait=_wait_s,
+            sleep=sleep,
+            reraise=True,
+        )
+        return retrying(self._attempt, *arguments, **options | {"timeout": TIMEOUT_S, "allow_redirects": False})
+
+    def read(self, url: str, shape: type[T], **query: str | int) -> T:
+        """Return the JSON at an address."""
+        return self.checked(try_decode(self.get(url, params=query).content), shape)
+
+    def checked(self, value: object, shape: type[T]) -> T:
+        """Return decoded JSON in the given shape. Raises FeedError if it has another."""
+        try:
+            return msgspec.convert(value, shape, strict=False)
+        except msgspec.ValidationError as error:
+            raise self.unexpected(str(error)) from None
+
+    def unexpected(self, text: str) -> FeedError:
+        """Return the error for a response that cannot be read."""
+        return FeedError(f"{self.name} sent an unexpected response ({self._shown(text)}); try again later")
+
+    def status_of(self, response: requests.Response) -> int:
+        """Return the HTTP status that a response amounts to."""
+        return response.status_code
+
+    def _attempt(self, method: str, url: str, **options: Any) -> requests.Response:  # noqa: ANN401 - as above
+        self._take_turn()
+        url = f"{self._stand_in}/{url.removeprefix('https://')}" if self._stand_in else url
+        try:
+            response = super().request(method, url, **options)
+        except requests.RequestException as error:  # its message has the address, which may contain a key
+            is_unreachable = isinstance(error, requests.ConnectionError) and not self._has_answered
+            kind = FeedError if is_unreachable else _TemporaryError
+            raise kind(f"{self.name} does not answer ({type(error).__name__}); check the network") from None
+        self._has_answered = True
+        if (status := self.status_of(response)) != HTTPStatus.OK:
+            raise self._refusal(status, response)
+        return response
+
+    def _take_turn(self) -> None:
+        with _taking_turns:
+            now = monotonic()
+            turn = max(now, _next_turn.get(self.name, now))
+            _next_turn[self.name] = turn + self._pause_s
+        if turn > now:
+            sleep(turn - now)
+
+    def _refusal(self, status: int, response: requests.Response) -> FeedError:
+        fields = try_decode(response.content, dict[str, Any]) or {}
+        reason = fields.get("error_message") or fields.get("error") or fields.get("message") or response.text
+        said = f"{self.name} returned HTTP {status} ({self._shown(str(reason))})"
+        if status == HTTPStatus.TOO_MANY_REQUESTS or status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            asked_s = retry_delay_s(response.headers, time_ns())
+            if asked_s > LONGEST_WAIT_S:
+                return FeedError(f"{said}; try again in {asked_s / 60:.0f} minutes", asked_s)
+            return _TemporaryError(f"{said}; try again later", asked_s)
+        if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN) and self._variables:
+            return FeedError(f"{said}; check {' and '.join(self._variables)}")
+        kind = NotFoundError if status == HTTPStatus.NOT_FOUND else FeedError
+        return kind(f"{said}; check what you asked for")
+
+    def _shown(self, text: str) -> str:
+        for key in self.keys:
+            text = text.replace(key, "(hidden)").replace(quote_plus(key), "(hidden)")
+        return printable(plain_text(text))
+
+
+def _wait_s(state: tenacity.RetryCallState) -> float:
+    error = state.outcome.exception() if state.outcome else None
+    return error.retry_after_s if isinstance(error, FeedError) and error.retry_after_s else _BACKOFF(state)
+
+
+def time_at(at_ns: int, zone: tzinfo = UTC) -> datetime:
+    """Return a time in ns as a zone's clock shows it, to the second."""
+    return datetime.fromtimestamp(at_ns // NS_PER_S, zone)
+
+
+def ns_of(at: datetime) -> int:
+    """Return a time that has a zone in ns, to the second."""
+    return int(at.timestamp()) * NS_PER_S
+
+
+def ns_on(day: date, hour: int = 0, zone: tzinfo = UTC) -> int:
+    """Return a full hour of a day in ns."""
+    return ns_of(datetime(day.year, day.month, day.day, hour, tzinfo=zone))
+
+
+def news_event(occurred_at: int, observed_at: int, **texts: str) -> NewsPublished:
+    """Return an article without a key, as plain text within the limits of its fields."""
+    texts |= {name: plain_text(texts.get(name, "")) for name in ("source", "title", "text")}
+    fields: dict[str, Any] = {name: tidied(name, value).strip() for name, value in texts.items()}
+    return NewsPublished(key="", occurred_at=occurred_at, observed_at=max(occurred_at, observed_at), **fields)
+
+
+def series_event(key: str, name: str, about: date, observed_at: int, reading: float) -> SeriesPublished:
+    """Return a number about a day. A revision has an id of its own."""
+    id_ = f"{key}/{name}/{about}/{observed_at}"
+    return SeriesPublished(
+        id=id_, key=key, occurred_at=ns_on(about), observed_at=observed_at, name=name, reading=reading
+    )
+
+
+def numbers_within(events: Iterable[SeriesPublished], since_ns: int, until_ns: int) -> Found[SeriesPublished]:
+    """Return the numbers that became known in a span, in that order, without those whose date no event can have."""
+    within = [each for each in events if since_ns <= each.observed_at < until_ns]
+    valid = [each for each in within if EARLIEST_NS < each.occurred_at <= each.observed_at]
+    left_out = ("dated before 1971, or after its publication",) * (len(within) - len(valid))
+    return Found(sorted(valid, key=lambda each: (each.observed_at, each.id)), left_out=left_out)

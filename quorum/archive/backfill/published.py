@@ -1,0 +1,180 @@
+"""Downloads news, filings, statements and economic series into an archive, and says which days they cover.
+
+Each portion is stored and then recorded as complete, so a download resumes. A stored row is never replaced: it is
+closer to what was known than a later copy. All functions raise FeedError, SecretError, ArchiveError or StoreError.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field
+from datetime import date
+from functools import partial
+from itertools import groupby
+from pathlib import Path
+
+import pyarrow as pa
+from msgspec.structs import asdict
+
+from quorum.archive.backfill.progress import BackfillRequest, CompletedSpans, Span
+from quorum.archive.instruments.catalog import changing_catalog
+from quorum.archive.layout import MONTH, SCHEMAS, folder_of, write
+from quorum.archive.reader.files import SourceFile, read_columns
+from quorum.archive.reader.locate import Root, folder_files
+from quorum.connectors.sources import fred
+from quorum.connectors.sources.edgar import Edgar
+from quorum.connectors.sources.news import Subject, open_news
+from quorum.connectors.sources.service import Found, ns_on, time_at
+from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.connectors.store.ranges import merged, missing_ranges
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event, base_of
+from quorum.schemas.errors import ArchiveError
+
+EARLIER_NS = 731 * NS_PER_DAY
+"""Figures begin two years early, so that the first day has the last annual one, and the one before it."""
+SETTLED_NS = 2 * NS_PER_DAY
+"""Services add items late, so a time that is more recent than this is fetched again."""
+REVISED_NS = 60 * NS_PER_MIN
+SHOWN_RANGES = 6
+Progress = Callable[[int], None]
+"""Called with the additional time span that is done, in ns."""
+
+
+@dataclass
+class Coverage:
+    """What the archive has from a source for the requested time, whether fetched now or earlier. Days are in UTC."""
+
+    rows: int = 0
+    empty_days: list[date] = field(default_factory=list)
+    """Days without an article. Only news is expected every day."""
+    capped_days: list[date] = field(default_factory=list)
+    revised: int = 0
+    """Number of articles whose wording is from over an hour after their publication."""
+    added: int = 0
+    """Number of rows that this download stored."""
+    left_out: Counter[str] = field(default_factory=Counter)
+    """Number of items that it did not store, by reason."""
+
+    def lines(self) -> list[tuple[str, str]]:
+        """Return the labels and texts of a report."""
+        lines = [("rows", f"{self.rows:,} in the requested time; {self.added:,} added")]
+        if self.empty_days:
+            lines.append(("days without news", _ranges(self.empty_days)))
+        if self.capped_days:
+            lines.append(("days that may be cut short", _ranges(self.capped_days)))
+        if self.revised:
+            lines.append(("revised later", f"{self.revised:,}, known only from their revision"))
+        return lines + [("left out", f"{count:,}: {reason}") for reason, count in self.left_out.items()]
+
+
+def _ranges(days: list[date]) -> str:
+    runs = merged([(day.toordinal(), day.toordinal()) for day in days], gap=1)
+    texts = [" to ".join(str(date.fromordinal(end)) for end in dict.fromkeys(run)) for run in runs]
+    return f"{len(days):,}: {', '.join(texts[:SHOWN_RANGES])}{', …' if texts[SHOWN_RANGES:] else ''}"
+
+
+def download_news(
+    source: str,
+    subject: Subject,
+    into: Path | Store,
+    instrument: str,
+    span_ns: Span,
+    progress: Progress = lambda _: None,
+) -> Coverage:
+    """Download news from `alpaca`, `finnhub` or `gdelt`, under the instrument's base, such as `NVDA`."""
+    searched = subject.name if source == "gdelt" else subject.symbol + "/USD" * subject.is_coin
+    request = _request("news", source, searched, base_of(instrument), span_ns)
+    download = _Download(into, request)
+    coverage = download.run(open_news(source, subject).fetch, 7, progress)
+    times = list(download.stored_times())
+    days = range(request.since_ns // NS_PER_DAY, (request.until_ns - 1) // NS_PER_DAY + 1)
+    covered = {known // NS_PER_DAY for _, known in times}
+    coverage.empty_days = [time_at(day * NS_PER_DAY).date() for day in days if day not in covered]
+    coverage.revised = sum(known - published > REVISED_NS for published, known in times)
+    return coverage
+
+
+def download_filings(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> Coverage:
+    """Download a company's filings from EDGAR as news. `symbol` is its ticker or CIK."""
+    request, edgar = _request("news", "edgar", symbol, base_of(instrument), span_ns), Edgar()
+    return _Download(into, request).run(partial(edgar.filings, edgar.company(symbol)), 365)
+
+
+def download_statements(symbol: str, into: Path | Store, instrument: str, span_ns: Span) -> Coverage:
+    """Download a company's figures from EDGAR as series of an instrument. `symbol` is its ticker or CIK."""
+    request, edgar = _request("series", "edgar", symbol, instrument, span_ns), Edgar()
+    return _Download(into, request).run(partial(edgar.statements, edgar.company(symbol), instrument), 3_650)
+
+
+def download_vintages(series_id: str, into: Path | Store, span_ns: Span) -> Coverage:
+    """Download a series from FRED for all instruments. Its name is its id in lower case."""
+    request = _request("series", "fred", series_id.upper(), MARKET, span_ns)
+    return _Download(into, request).run(fred.Fred(request.symbol).fetch, fred.MAX_DAYS)
+
+
+def _request(kind: str, source: str, symbol: str, key: str, span_ns: Span) -> BackfillRequest:
+    since_ns, until_ns = span_ns[0], min(span_ns[1], int(time.time()) * NS_PER_S)
+    if since_ns >= until_ns:
+        raise ArchiveError(f"the start, {time_at(since_ns).date()}, must be before the end and in the past")
+    since_ns = max(0, since_ns - EARLIER_NS) if kind == "series" else since_ns
+    return BackfillRequest(
+        exchange=source, symbol=symbol, kind=kind, instrument=key, since_ns=since_ns, until_ns=until_ns
+    )
+
+
+class _Download:
+    """The files of one source and subject."""
+
+    def __init__(self, into: Path | Store, request: BackfillRequest) -> None:
+        self._store: Store = FolderStore(into) if isinstance(into, Path) else into
+        self._request, self._root = request, Root.of_store(self._store)
+
+    def run(
+        self, fetch: Callable[[int, int], Found[Event]], portion_days: int, progress: Progress = lambda _: None
+    ) -> Coverage:
+        """Fetch what is missing. Empty portions and capped days stay missing: another plan or day may give more."""
+        request, step = self._request, portion_days * NS_PER_DAY
+        completed, coverage = CompletedSpans(self._store, request), Coverage()
+        missing = missing_ranges([(request.since_ns, request.until_ns)], completed.spans)
+        progress(request.until_ns - request.since_ns - sum(hi - lo for lo, hi in missing))
+        settled_ns = int(time.time()) * NS_PER_S - SETTLED_NS
+        for lo, hi in ((at, min(at + step, end)) for start, end in missing for at in range(start, end, step)):
+            found = fetch(lo, hi)
+            for month, events in groupby(found.events, lambda each: folder_of(each.observed_at, MONTH)):
+                coverage.added += self._add(month, list(events))
+            if found.events and lo < settled_ns:
+                capped = [(ns_on(day), ns_on(day) + NS_PER_DAY) for day in found.capped]
+                for span in missing_ranges([(lo, min(hi, settled_ns))], capped):
+                    completed.add(span)
+            coverage.capped_days = sorted({*coverage.capped_days, *found.capped})
+            coverage.left_out.update(found.left_out)
+            progress(hi - lo)
+        coverage.rows = sum(1 for _ in self.stored_times())
+        if coverage.rows:
+            with changing_catalog(self._store) as catalog:
+                catalog.extras.setdefault(request.instrument, set()).add(request.kind)
+        return coverage
+
+    def stored_times(self) -> Iterator[tuple[int, int]]:
+        """Yield `occurred_at` and `observed_at` of the rows in the requested time."""
+        for file in self._files(self._request.kind):
+            for row in read_columns(file, ("occurred_at", "observed_at")).to_pylist():
+                if self._request.since_ns <= row["observed_at"] < self._request.until_ns:
+                    yield row["occurred_at"], row["observed_at"]
+
+    def _add(self, month: str, events: Sequence[Event]) -> int:
+        """Merge events into the files of their month, and return how many are new."""
+        request, schema = self._request, SCHEMAS[self._request.kind]
+        files = self._files(f"{request.kind}/{month}")
+        stored = {row["id"]: row for file in files for row in read_columns(file, schema.names).to_pylist()}
+        rows = {each.id: asdict(each) | {"key": request.instrument} for each in events} | stored
+        keys = write(self._store, request.kind, pa.Table.from_pylist(list(rows.values()), schema), request.source)
+        for outdated in sorted({file.name for file in files}.difference(keys)):
+            self._store.delete(outdated)
+        return len(rows) - len(stored)
+
+    def _files(self, folder: str) -> list[SourceFile]:
+        name = f"{self._request.kind}-{self._request.digest}.parquet"
+        return [file for file in folder_files(self._root, folder) if file.path.name == name]

@@ -1,0 +1,25 @@
+"""The period that a reported figure covers is the end of its series' name: `revenue_quarterly`, `revenue_annual`.
+
+A quarter and a year may end on the same day. As two series, neither can be taken for a revision of the other.
+"""
+
+from __future__ import annotations
+
+import re
+
+QUARTERLY, ANNUAL = "quarterly", "annual"
+USUAL_DAYS = {QUARTERLY: (80, 120), "6_months": (160, 200), "9_months": (245, 285), ANNUAL: (350, 380)}
+"""Shortest and longest length of each period. Retailers count in weeks, and their quarters have 12 to 17."""
+_NAME = re.compile(rf"(.+)_({QUARTERLY}|{ANNUAL}|ttm|[0-9]+_months)")
+
+
+def period_of(days: int) -> str:
+    """Return the label of a period of so many days."""
+    usual = (label for label, (least, most) in USUAL_DAYS.items() if least <= days <= most)
+    return next(usual, f"{round(days * 12 / 365)}_months")
+
+
+def split_period(name: str) -> tuple[str, str]:
+    """Return the figure and the period in a series' name. The period is empty if the name has none."""
+    found = _NAME.fullmatch(name)
+    return (found[1], found[2]) if found else (name, "")

@@ -21,7 +21,8 @@ from feedparser.encodings import convert_to_utf8
 from quorum.connectors.feeds.http import HttpFeed, read_body
 from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import RssFeed
-from quorum.connectors.feeds.texts import REMEMBERED_TEXTS, TextPublisher, plain_text, text_event
+from quorum.connectors.feeds.texts import REMEMBERED_TEXTS, TextPublisher, text_event
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import key_for
 from quorum.connectors.text_cleaning import address_id, content_id, text_hash
 from quorum.schemas.base import NS_PER_S

@@ -7,7 +7,6 @@ is data: it is stripped and truncated here, and never interpreted.
 
 from __future__ import annotations
 
-import html
 import re
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
@@ -20,7 +19,7 @@ from quorum.connectors.feeds.protocol import Since, Sink, Stream
 from quorum.connectors.text_cleaning import LIMITS, keyed_id, tidied
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.fields import EARLIEST_NS, MAX_TEXT_CHARS
+from quorum.schemas.fields import EARLIEST_NS
 
 TextEvent = TweetPosted | NewsPublished
 OVERLAP_NS = 3_600 * NS_PER_S
@@ -29,12 +28,7 @@ counts as published. Texts are seldom published later than that, and duplicates 
 their ids.
 """
 REMEMBERED_TEXTS = 20_000
-_MAX_HTML_CHARS = 10 * MAX_TEXT_CHARS
 _LINK = re.compile(r"https?://\S+")
-_SPACES = re.compile(r"\s+")
-_TAG_NAME = re.compile(r"/?[a-zA-Z][a-zA-Z0-9]*")
-_HIDDEN_ELEMENTS = ("script", "style", "template")
-"""Elements whose content is not displayed."""
 
 
 class Keys:
@@ -132,42 +126,3 @@ def iso_ns(text: str) -> int | None:
 def iso(at_ns: int) -> str:
     """Format a time in ns as the services' APIs expect it: ISO 8601 in UTC, to the second."""
     return utc(at_ns - at_ns % NS_PER_S)
-
-
-def plain_text(markup: str) -> str:
-    """Return the text of an HTML fragment, without tags, comments, scripts and styles, with entities resolved and
-    whitespace collapsed.
-
-    The first 200,000 characters are read in one pass, so the time is linear in the length. The standard library's
-    parser takes 22 s for 50 KB of `<a `.
-    """
-    markup = markup[:_MAX_HTML_CHARS]
-    parts: list[str] = []
-    at, last = 0, markup.rfind(">")
-    while (start := markup.find("<", at)) >= 0:
-        parts.append(markup[at:start])
-        at = _after_tag(markup, start) if start < last else start + 1
-        parts.append(" " if at > start + 1 else "<")
-    parts.append(markup[at:])
-    return _SPACES.sub(" ", html.unescape("".join(parts))).strip()
-
-
-def _after_tag(markup: str, start: int) -> int:
-    """Return the end of the tag at `start`, including the content of elements that are not displayed. If it is not a
-    tag, return the position after `<`.
-    """
-    if markup.startswith("<!--", start):
-        return _end_of(markup, "-->", start + 4)
-    name = _TAG_NAME.match(markup, start + 1)
-    if not name and markup[start + 1 : start + 2] not in ("!", "?"):
-        return start + 1
-    end = _end_of(markup, ">", start + 1)
-    if name and name[0].lower() in _HIDDEN_ELEMENTS:
-        close = re.compile(rf"</{name[0]}\b", re.IGNORECASE).search(markup, end)
-        return _end_of(markup, ">", close.start()) if close else len(markup)
-    return end
-
-
-def _end_of(markup: str, mark: str, start: int) -> int:
-    found = markup.find(mark, start)
-    return found + len(mark) if found >= 0 else len(markup)

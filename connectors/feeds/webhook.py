@@ -18,7 +18,8 @@ from quorum.connectors.bounded_http_server import REQUEST_S, body_of, serving
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink, Stream
 from quorum.connectors.feeds.settings import WebhookFeed
-from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, plain_text, text_event
+from quorum.connectors.feeds.texts import TextEvent, TextPublisher, iso_ns, text_event
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import secret_in
 from quorum.connectors.text_cleaning import address_id, content_id
 from quorum.schemas import codec

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from msgspec import Struct, field
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.feeds.texts import plain_text
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.sources.service import (
     NEW_YORK,
     Found,

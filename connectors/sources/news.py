@@ -17,7 +17,7 @@ import requests
 from msgspec import Meta, Struct
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.feeds.texts import iso
+from quorum.connectors.external_data import utc
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.connectors.sources.service import NEW_YORK, Found, Service, news_event, ns_of, time_at
 from quorum.connectors.text_cleaning import text_hash
@@ -101,7 +101,8 @@ class Alpaca:
         )
 
     def _articles(self, since_ns: int, until_ns: int) -> Iterator[_AlpacaArticle]:
-        query = {"symbols": self._symbol, "start": iso(since_ns), "end": iso(until_ns - 1), "sort": "asc", "limit": 50}
+        start, end = (utc(at - at % NS_PER_S) for at in (since_ns, until_ns - 1))
+        query = {"symbols": self._symbol, "start": start, "end": end, "sort": "asc", "limit": 50}
         while True:
             page = self._service.checked(self._client.market_private_get_v1beta1_news(query), _AlpacaPage)
             yield from page.news

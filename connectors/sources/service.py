@@ -16,7 +16,7 @@ import tenacity
 
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable, try_decode
-from quorum.connectors.feeds.texts import plain_text
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import origin_of, secret_in
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.connectors.text_cleaning import tidied

@@ -21,7 +21,7 @@ from quorum.archive.importers.text_keys import key_of, with_keys
 from quorum.archive.importers.text_times import TWEET_ADDRESS, publication_times
 from quorum.archive.importers.texts import AUTHOR_AND_CONTENT, text_batch
 from quorum.connectors.external_data import printable
-from quorum.connectors.feeds.texts import plain_text
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.text_cleaning import LIMITS, address_id
 
 UNKNOWN_SOURCE = "unknown"

@@ -13,7 +13,8 @@ from hypothesis import strategies as st
 
 from quorum.connectors.feeds.http import HttpFeed
 from quorum.connectors.feeds.settings import load_feeds
-from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, plain_text, text_event
+from quorum.connectors.feeds.texts import Keys, TextPublisher, iso, iso_ns, text_event
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished

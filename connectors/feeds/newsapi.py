@@ -23,9 +23,9 @@ from quorum.connectors.feeds.texts import (
     any_of,
     iso,
     iso_ns,
-    plain_text,
     text_event,
 )
+from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import key_for
 from quorum.connectors.text_cleaning import address_id
 from quorum.schemas.base import NS_PER_S

@@ -35,13 +35,13 @@ def vote(question):
     each = question.instruments
     return dict(weights={{s: 1 / len(each) for s in each if likes(s, each[s])}}, confidence=1, reasoning="")
 """
-KNOWS = "(symbol.partition('/')[0], question.asked_at // 86_400_000_000_000 - 1) in RISES"
+KNOWS = "(symbol.partition('/')[0], (question.price.observed_at - 1) // 86_400_000_000_000) in RISES"
 
 
-def closes_of(folder: Path) -> tuple[list[str], list[int], Floats]:
+def closes_of(folder: Path, column: str = "close") -> tuple[list[str], list[int], Floats]:
     """Return StockBench's symbols, its days since 1970 from the one before its first, and the closes by both."""
     rows = pq.read_table(folder / "prices.parquet").to_pylist()
-    closes = {(row["symbol"], str(row["date"])[:10]): row["close"] for row in rows}
+    closes = {(row["symbol"], str(row["date"])[:10]): row[column] for row in rows}
     symbols, days = (
         sorted({name for name, _ in closes}),
         sorted({at for _, at in closes if "2025-02-28" <= at < "2025-07"}),
@@ -51,9 +51,10 @@ def closes_of(folder: Path) -> tuple[list[str], list[int], Floats]:
 
 
 def write_book(data: Path, folder: Path) -> Path:
-    """Write a book for the archive in `folder`. Its oracle knows the next close, and its guesser tosses a coin."""
+    """Write a book for the archive in `folder`. Its oracle knows the next bar, and its guesser tosses a coin."""
     symbols, days, closes = closes_of(data)
-    rises = sorted((symbols[k], days[n]) for n, k in np.argwhere(np.diff(closes, axis=0) > 0))
+    opens = closes_of(data, "open")[2]
+    rises = sorted((symbols[k], days[n]) for n, k in np.argwhere(closes[1:] > opens[1:]))
     (folder / "oracle.py").write_text(VOTER.format(rises=f"set({rises})", likes=KNOWS))
     (folder / "guesser.py").write_text(VOTER.format(rises=(), likes="random.random() < 0.5"))
     models = {name: {"kind": name} for name in ("vader", "textblob", "finance", "letters", "trend")}

@@ -20,10 +20,16 @@ from quorum.research.recall.measure import Conclusion, conclude, measure
 from quorum.research.recall.question_variants import Design, History, close_of, plan_of, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument
+from quorum.schemas.book.voters import ModelSettings
 from quorum.schemas.events.verdicts import PROMPT_VERSION, PricePart, VerdictRequested
 
 BTC = "BTC/USD@test"
-BOOK = Book(name="planted", instruments=(Instrument(id=BTC),), analysts=AnalystSettings(every_min=60))
+BOOK = Book(
+    name="planted",
+    instruments=(Instrument(id=BTC),),
+    analysts=AnalystSettings(every_min=60),
+    models={"m": ModelSettings(kind="openai")},
+)
 HOUR = 60 * NS_PER_MIN
 START, HOURS = 17_000 * NS_PER_DAY, 124 * 24
 CUTOFF = START + HOURS // 2 * HOUR

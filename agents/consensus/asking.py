@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.consensus import tally
+from quorum.agents.consensus import second_round, tally
+from quorum.agents.consensus.briefing import briefed
 from quorum.agents.desk import Desk
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.stages import panel_of
@@ -27,13 +28,21 @@ def ask(desk: Desk, draft: QuestionAsked) -> None:
 def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
     """Put a question to every voter but the screen, and mark those whose answers will not be counted."""
     _, asked, shadows = panel_of(desk, draft.question)
-    _send(desk, replace(draft, models=asked, shadows=tuple([name for name in asked if name in shadows])))
+    draft = replace(draft, models=asked, shadows=tuple([name for name in asked if name in shadows]))
+    if desk.book.consensus.second_round:
+        second_round.expect(desk, _send(desk, draft, reserved_ns=max(0, draft.deadline_at - desk.now) // 2))
+    else:
+        _send(desk, draft)
 
 
-def _send(desk: Desk, draft: QuestionAsked) -> QuestionAsked:
-    """Emit a question. Its id does not depend on the book's trades, so a what-if with other limits asks the same."""
-    asked = desk.publish(draft, derived_id(draft.question, ",".join(draft.models), desk.now))
+def _send(desk: Desk, draft: QuestionAsked, reserved_ns: int = 0) -> QuestionAsked:
+    """Emit a question. Its id does not depend on the book's trades, so a what-if with other limits asks the same.
+
+    The models must answer `reserved_ns` before the vote ends.
+    """
+    sent = replace(briefed(desk.book, draft), deadline_at=draft.deadline_at - reserved_ns)
+    asked = desk.publish(sent, derived_id(draft.question, ",".join(draft.models), desk.now))
     if asked.trigger != "request":
         rounds.add_question(desk, asked)
-        tally.expect_votes(desk, asked)
+        tally.expect_votes(desk, draft)
     return asked

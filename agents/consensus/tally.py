@@ -72,6 +72,7 @@ def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
     """Open a question, and count the screening model's answer if that model has a vote."""
     state = desk.voting.consensus
     question = OpenQuestion(instrument=event.instrument, deadline_at=event.deadline_at, votes={}, verdicts={})
+    question.round = "first" if desk.book.consensus.second_round else "only"
     for part in event.prompt:
         if type(part) is PricePart and part.instrument == event.instrument:
             question.price, question.atr = part.close, part.atr
@@ -111,11 +112,14 @@ def count(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
 
 
 def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
-    """Record an answer as a vote. Return False instead if it is late, unsolicited or the model's second."""
+    """Record an answer as a vote. Return False instead if it is late, unsolicited or a repeat."""
     model, votes = event.model, question.votes
     if event.observed_at > question.deadline_at or model not in votes or votes[model] is not None:
         return False
+    if event.is_second_round != (question.round == "second"):
+        return False
     if question.universe and isinstance(event, VerdictGiven):
+        question.verdicts[model] = event
         is_sure = event.confidence and event.confidence >= desk.book.consensus.min_confidence
         weights = feasible(event.weights, question.universe) if is_sure and event.weights is not None else None
         confidence = 0.0 if weights is None else event.confidence
@@ -137,6 +141,21 @@ def _count(desk: Desk, event: VerdictGiven | VerdictFailed, question: OpenQuesti
     return True
 
 
+def is_disputed(desk: Desk, question: OpenQuestion, taken: list[Vote], again: Sequence[str]) -> bool:
+    """Return whether these votes differ, and new answers from the models `again` could change the result."""
+    differ = any((vote.action, vote.weights) != (taken[0].action, taken[0].weights) for vote in taken)
+    is_settled = not question.universe and _agreeing(desk, [vote for vote in taken if vote.model not in again])
+    return differ and _suffice(desk, taken) and not is_settled
+
+
+def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Sequence[Result]:
+    """Give up on the silent models, and wait for new votes from the models `again`. Without any, count the votes."""
+    question = desk.voting.consensus.open[question_id]
+    question.votes = {vote.model: None if vote.model in again else vote for vote in _all_votes(question, SILENT)}
+    question.round = "second" if again else "only"
+    return _conclude(desk, question_id, question)
+
+
 def close_overdue(desk: Desk) -> Sequence[Result]:
     """Close every question whose deadline has passed."""
     now = desk.now
@@ -149,7 +168,7 @@ def close_overdue(desk: Desk) -> Sequence[Result]:
 def _conclude(desk: Desk, question_id: str, question: OpenQuestion, *, time_is_up: bool = False) -> Sequence[Result]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
     state, taken = desk.voting.consensus, [*filter(takes_side, filter(None, question.votes.values()))]
-    if question_id not in state.open:  # this event has decided a newer question, which closed this one
+    if question.round == "first" or question_id not in state.open:  # this event may have decided a newer question
         return ()
     has_quorum, is_waiting = _suffice(desk, taken), not (time_is_up or all(question.votes.values()))
     if has_quorum and question.universe:
@@ -199,6 +218,8 @@ def _agreeing(desk: Desk, taken: list[Vote]) -> list[Vote]:
 
 def _fallback(desk: Desk, question: OpenQuestion, taken: list[Vote], *, time_is_up: bool) -> list[Vote]:
     """Return the fallback model's vote if it took a side, and only the failures of others prevent a quorum."""
+    if question.round == "second":  # it would overrule those who have disagreed with it
+        return []
     missing = [vote for vote in _all_votes(question, SILENT) if vote.failure]
     waiting = [vote for vote in missing if not time_is_up and question.votes[vote.model] is None]
     down = [vote for vote in missing if vote not in waiting]

@@ -1,4 +1,4 @@
-"""The course of a vote: question, passages, screen, verdicts, result, and later its outcome."""
+"""The course of a vote: question, passages, screen, verdicts, second round, result, and later its outcome."""
 
 from __future__ import annotations
 
@@ -6,7 +6,17 @@ from collections.abc import Sequence
 
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import Row
-from quorum.agents.consensus import chart, documents, excursions, outcomes, parts, questions, screen, tally
+from quorum.agents.consensus import (
+    chart,
+    documents,
+    excursions,
+    outcomes,
+    parts,
+    questions,
+    screen,
+    second_round,
+    tally,
+)
 from quorum.agents.consensus.tally import Result
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.rollout import rounds
@@ -22,19 +32,19 @@ def pass_time(desk: Desk) -> Sequence[Result]:
     if desk.book.analysts.models:
         questions.ask_on_schedule(desk)
     screen.pass_over_silence(desk)
-    results = tally.close_overdue(desk)
+    results = [*second_round.begin_overdue(desk), *tally.close_overdue(desk)]
     for outcome in outcomes.measure_due(desk):
         parts.remember_outcome(desk, outcome)
     return results
 
 
 def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
-    """Count a model's answer, and return the votes that it ends."""
-    if isinstance(event, VerdictGiven):
+    """Count a model's answer, and return the votes that it ends. A model is measured by its first answers alone."""
+    if isinstance(event, VerdictGiven) and not event.is_second_round:
         rounds.record_verdict(desk, event)
         outcomes.predict(desk, event)
         parts.remember_vote(desk, event)
-    results = tally.count(desk, event)
+    results = [*tally.count(desk, event), *second_round.begin_if_answered(desk, event.question)]
     screen.record_answer(desk, event)
     return results
 

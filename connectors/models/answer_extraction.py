@@ -17,7 +17,7 @@ from quorum.connectors.models.mask import as_shown
 from quorum.connectors.voters.portfolio import symbols_of
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.parts import Passage
-from quorum.schemas.events.verdicts import TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import OpinionPart, TextPart, VerdictRequested
 
 MAX_OBJECTS = 50
 """Number of places at which a JSON object is looked for. Each attempt may read the rest of the reply."""
@@ -62,7 +62,9 @@ def opinion_in(text: str, request: VerdictRequested, looked_up: Sequence[str] = 
     answer, symbols = _only_object(text), symbols_of(request)
     opinion = parse(answer, symbols)
     parts = [part for part in as_shown(request).prompt if isinstance(part, TextPart | Passage)]
-    texts = _letters("".join([*(part.text for part in parts), *looked_up, *(part.source for part in parts)]))
+    heard = [part.text for part in request.prompt if isinstance(part, OpinionPart) and not part.is_own]
+    heard += [part.last_headline for part in parts if isinstance(part, TextPart)]
+    texts = _letters("".join([*(part.text for part in parts), *heard, *looked_up, *(part.source for part in parts)]))
     marks = [f"weights{symbol}" for symbol in (*symbols, CASH)] if symbols else [f"action{opinion.action}"]
     is_planted = any(_letters(mark) in texts for mark in marks)
     is_reworded = is_planted and _letters(opinion.reasoning) in texts

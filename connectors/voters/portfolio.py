@@ -12,7 +12,14 @@ from msgspec.structs import replace
 from quorum.connectors.voters.protocol import Answer, Opinion, Voter, abstention, computed
 from quorum.schemas.base import base_of
 from quorum.schemas.events.parts import SIDES
-from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, Question, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    PORTFOLIO,
+    InstructionPart,
+    OpinionPart,
+    PricePart,
+    Question,
+    VerdictRequested,
+)
 
 Q = TypeVar("Q", bound=Question)
 
@@ -20,16 +27,18 @@ Q = TypeVar("Q", bound=Question)
 def by_symbol(question: Q) -> dict[str, Q]:
     """Return a question per instrument under the name that a model knows it by; none unless it is about a portfolio.
 
-    A mask numbers the instruments anew for each question, because their order would give them away.
+    A mask numbers the instruments anew for each question, because their order would give them away. All voters and both
+    rounds share these numbers, so that one voter's reasons make sense to another.
     """
     if question.instrument != PORTFOLIO:
         return {}
-    parts = question.prompt
+    parts = [part for part in question.prompt if type(part) is not OpinionPart]
     names = {n: part.instrument for n, part in enumerate(parts) if type(part) is PricePart}
     spans = pairwise([*names, len(parts)])
     single = [replace(question, instrument=names[lo], prompt=(parts[0], *parts[lo:hi])) for lo, hi in spans]
     if any(part.mask for part in parts[:1] if type(part) is InstructionPart):
-        single.sort(key=lambda each: sha256(f"{question.prompt_sha256} {each.instrument}".encode()).digest())
+        prices = sha256(repr([(x.observed_at, x.close) for x in parts if type(x) is PricePart]).encode()).hexdigest()
+        single.sort(key=lambda each: sha256(f"{prices} {each.instrument}".encode()).digest())
         return {f"ASSET{n}": each for n, each in enumerate(single, start=1)}
     bases = Counter(map(base_of, names.values()))
     return {base if bases[base := base_of(each.instrument)] == 1 else each.instrument: each for each in single}

@@ -2,6 +2,7 @@
 
 A question contains nothing of the portfolio and, unless one model decides whether others are asked, nothing of any
 answer. So passes over the archive find all questions, and models are asked in parallel instead of one by one.
+A second round is found by the pass after the one that has completed its first round.
 If `Book.questions_depend_on_trades`, each answer may change the next question, so one pass asks them as they come.
 """
 
@@ -9,7 +10,7 @@ from __future__ import annotations
 
 import threading
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
@@ -17,6 +18,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.consensus.briefing import prompt_of
 from quorum.archive.reader.archive import Archive, open_archive
 from quorum.archive.reader.files import Place
 from quorum.connectors.models import comprehend
@@ -33,7 +35,7 @@ from quorum.replay.settings import Progress, Reached
 from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
+from quorum.schemas.events.verdicts import NOTHING, REASON_CHARS, SECOND_ROUND, OpinionPart, VerdictRequested
 from quorum.storage.point_in_time import Known
 
 LIKELY_CALLS = 12
@@ -57,25 +59,51 @@ class Span(NamedTuple):
 class Collector:
     """Answers requests from the record, and collects the questions that have yet to be asked, each once."""
 
-    def __init__(self, gateway: ReplayGateway, screen: str, ask: Ask | None) -> None:
-        """`screen` names the model that decides whether others are asked, if any. `ask` gets an answer at once."""
-        self._gateway, self._screen, self._ask = gateway, screen, ask
+    def __init__(self, gateway: ReplayGateway, book: Book, ask: Ask | None) -> None:
+        """`ask` gets an answer at once."""
+        self._gateway, self._book, self._ask = gateway, book, ask
         self.missing: dict[Key, VerdictRequested] = {}
+        self._incomplete: set[str] = set()
+        """Questions that lack a first answer. Their second round will read differently once they have it."""
+        self._firsts: list[VerdictRequested] = []
 
     def answer(self, request: VerdictRequested) -> Verdict:
         """Return the verdict on a request, or a failure if it has yet to be asked.
 
         After a failed screen the other models are asked. To prevent that, a screen that has yet to be asked abstains.
         """
+        if request.is_second_round and request.question in self._incomplete:
+            return failed(request, "not_recorded", 0)
+        if self._book.consensus.second_round and not (request.is_second_round or request.shadow):
+            self._firsts.append(request)
         try:
             return self._gateway.answer(request)
         except NotRecordedError:
             if self._ask and self._ask(request):
                 return self._gateway.answer(request)
             self.missing.setdefault(self._gateway.key(request), request)
-            if request.model == self._screen:
+            if not request.is_second_round:
+                self._incomplete.add(request.question)
+            if request.model == self._book.analysts.screen:
                 return answered(request, computed(abstention("It is still to be asked.")), 0)
             return failed(request, "not_recorded", 0)
+
+    def possible_second_rounds(self) -> Iterator[VerdictRequested]:
+        """Yield a stand-in for each request that may follow the missing first answers, with reasons of full length."""
+        book, reasons = self._book, "x" * REASON_CHARS
+        hearers = book.hearers(
+            [name for name in book.asked if name != book.analysts.screen or name in book.analysts.models]
+        )
+        opinions = [
+            OpinionPart(
+                model=name, has_read_texts=book.models[name].reads_texts, action="HOLD", confidence=1, text=reasons
+            )
+            for name in book.analysts.models
+        ]
+        for first in self._firsts:
+            if first.question in self._incomplete and first.model in hearers:
+                heard = prompt_of(book, first.model, opinions)
+                yield replace(first, id=SECOND_ROUND + first.id, prompt=(*first.prompt, *heard))
 
 
 def missing(
@@ -88,16 +116,19 @@ def missing(
     ask: Ask | None = None,
     known: Known | None = None,
     opened: Archive | None = None,
+    *,
+    foresees: bool = False,
 ) -> list[VerdictRequested]:
     """Return the questions to outside models that have no answer and were not tried, in order of time.
 
     Sets `asked.coverage`, which is complete if there are none. `known` learns the vetted texts. `opened` is the
-    archive of the span, if the caller has just opened it.
+    archive of the span, if the caller has just opened it. `foresees` adds stand-ins for the second rounds that may
+    follow, which can be priced but not asked.
     """
     wants = replace(book, on_unrecorded="ask")
     source = opened or open_archive(span.archive, wants, span.start_ns, span.end_ns)
     gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
-    collector = Collector(gateway, book.analysts.screen, ask)
+    collector = Collector(gateway, book, ask)
     past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
     run = Backtest(wants, Data.streamed(wants, source, past), collector, sink=known)
     if known:
@@ -108,7 +139,7 @@ def missing(
         on_progress(Progress(*source.span, run.now, run.seq))
         run.stop = stopping.is_set()
     asked.coverage = gateway.coverage
-    return list(collector.missing.values())
+    return [*collector.missing.values(), *(collector.possible_second_rounds() if foresees else ())]
 
 
 def record_span(
@@ -176,14 +207,22 @@ class Estimate(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def estimate(
-    book: Book, span: Span, cassette: Path, on_progress: Callable[[Progress], None], opened: Archive | None = None
+    book: Book,
+    span: Span,
+    cassette: Path,
+    on_progress: Callable[[Progress], None],
+    opened: Archive | None = None,
+    *,
+    first_rounds: bool = True,
 ) -> list[Estimate]:
     """Return the estimated tokens and cost of a recording, by model. No model is asked. Raises as `record` does.
 
-    If the screen has yet to be asked, questions to the other models are unknown and not counted.
+    If the screen has yet to be asked, questions to the other models are unknown and not counted. A second round is
+    counted unless recorded answers rule it out. Without `first_rounds`, nothing else is.
     """
     asked = load_asked(cassette)
-    left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event(), opened=opened)
+    left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event(), opened=opened, foresees=True)
+    left = [one for one in left if first_rounds or one.is_second_round]
     return [
         estimate_of(book, model, [one for one in left if one.model == model], asked.recorded)
         for model in asked_outside(book)

@@ -110,8 +110,10 @@ class ReplayGateway:
         if type(verdict) is VerdictFailed:
             count.failed[verdict.reason] = count.failed.get(verdict.reason, 0) + 1
             count.first_failure = count.first_failure or verdict.detail
-        elif verdict.latency_ms > 1_000 * self._book.analysts.deadline_s:
+        elif verdict.observed_at > request.deadline_at:
             count.late += 1
+        if type(verdict) is VerdictGiven and verdict.model_version:
+            count.versions[verdict.model_version] = count.versions.get(verdict.model_version, 0) + 1
         return verdict
 
     def key(self, request: VerdictRequested) -> Key:

@@ -128,14 +128,14 @@ class _SameAnswers:
 
     def __init__(self, recorded: Gateway) -> None:
         self._recorded = recorded
-        self._given: dict[tuple[str, str, int], Verdict] = {}
+        self._given: dict[tuple[str, str, int, bool], Verdict] = {}
         self.is_complete = False
         """Whether the run itself has been repeated."""
         self.missing = 0
         """Number of questions that the record could not answer."""
 
     def answer(self, request: VerdictRequested) -> Verdict:
-        moment = request.model, request.instrument, request.observed_at
+        moment = request.model, request.instrument, request.observed_at, request.is_second_round
         if self.is_complete and (given := self._given.get(moment)):
             return as_answer_to(given, request, request.prompt_sha256)
         verdict = self._given[moment] = self._recorded.answer(request)

@@ -458,10 +458,6 @@ class Book(Section, frozen=True, kw_only=True):
         names = self.analysts.screen, *self.analysts.models, *(each.model for each in self.rollout.candidates)
         return tuple(dict.fromkeys(filter(None, names)))
 
-    def searches_web(self, voter: str) -> bool:
-        """Return whether a voter, or a model that it uses, searches the web."""
-        return any(self.models[name].searches_web for name in (voter, *self.models[voter].uses) if name in self.models)
-
     def hearers(self, speakers: Sequence[str]) -> tuple[str, ...]:
         """Return those of some voters that can read reasons, and may hear those of another in a second round."""
         voters = {name: self.models[name] for name in speakers}

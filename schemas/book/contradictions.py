@@ -13,9 +13,10 @@ from quorum.schemas.book.instrument import Instrument, implied_by, times_of
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.book.voters import KEYED, ModelSettings, reserved_fields
+from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.currencies import SUBUNITS, currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.schemas.fields import MAX_ITEMS, UNPRINTABLE_IN_TEXT
+from quorum.schemas.fields import MAX_ITEMS
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
 from quorum.schemas.voter_inputs import INPUTS, input_of, is_given
 from quorum.schemas.zones import DAY_S, unix_time
@@ -441,12 +442,10 @@ def _input_contradictions(book: Book, name: str, model: ModelSettings) -> Iterat
     for field, is_set in ("role", bool(model.role)), ("inputs", model.inputs != INPUTS):
         if is_set and not model.reads_prompt:
             yield f"models.{name}.{field}", "this voter reads no prompt, and its inputs are fixed; remove this setting"
-    if re.search(UNPRINTABLE_IN_TEXT, model.role):
-        yield f"models.{name}.role", "contains a control character; remove it"
     for tool in model.tools or ():
         if not is_given(tool, model.inputs):
             yield f"models.{name}.tools", f"{tool} needs the input {input_of(tool)}; add that, or remove the tool"
-    if "news" not in model.inputs and book.searches_web(name):
+    if "news" not in model.inputs and searches_web(book, name):
         yield f"models.{name}.inputs", "a web search reads outside texts; add news, or turn the search off"
     shown = {input_of(each) for each in (*(slot.name for slot in book.slots), *model.tool_names)}
     if name in book.asked and model.inputs != INPUTS and shown.isdisjoint(model.inputs):

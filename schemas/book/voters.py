@@ -7,9 +7,13 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Annotated, Any, Literal, get_args
 
+from msgspec import Meta
+
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.settings import Amount, Count, Delay, Section, within
 from quorum.schemas.book.weights import Weights
+from quorum.schemas.fields import Note
+from quorum.schemas.voter_inputs import INPUTS, Input, is_given
 
 FIRST_REPLY_TOKENS, MOST_REPLY_TOKENS = 1024, 16_384
 """Limits of a reply if the book sets none: at first, and once a model has used up the first one by thinking."""
@@ -17,13 +21,16 @@ _RESERVED = re.compile(
     r"models?|modelid|fallbacks|messages|contents|system(prompt|instruction)?|instructions|prompt|input|chattemplate"
     r"|max.*(tokens?|len|length)|n(um)?predict|n|ncmpl|bestof|candidatecount"
     r"|documents|grammar|guided.*|structuredoutputs?|jsonschema"
-    r"|stream|tools|toolchoice|responseformat|temperature|seed|reasoningeffort"
+    r"|previousresponseid|conversation|background|cachedcontent|response(json)?schema|responsemodalities"
+    r"|stream(options)?|tools|toolchoice|responseformat|temperature|seed|reasoningeffort"
 )
 """Fields that `extra_body` must not contain at any depth, in lower case and without separators: the model, the
 messages, whatever changes the number of tokens that are paid for, the answer's form, and what has its own setting."""
-Provider = Literal["bedrock", "openai", "anthropic"]
+Provider = Literal["bedrock", "openai", "openai-responses", "anthropic", "gemini"]
 HOSTED: tuple[Provider, ...] = get_args(Provider)
 """Providers of models that are called over a network and cost money."""
+KEYED: tuple[Provider, ...] = ("openai", "openai-responses", "anthropic", "gemini")
+"""Those that take an API key instead of AWS credentials."""
 Tool = Literal["candles", "indicator", "news", "fundamentals", "documents", "account"]
 AGENT_STEPS, HOSTED_STEPS = 100, 5
 
@@ -39,7 +46,13 @@ class ModelSettings(Section, frozen=True, kw_only=True):
         "vader", "textblob", "trend", "finance", "letters", "coin", "python", "agent", "local", "comprehend", Provider
     ]
     """Kind of voter. `vader`, `textblob`, `trend`, `finance`, `letters` and `coin` are built in and work offline.
-    `openai` is any compatible server."""
+    `openai` is any server with chat completions, and `openai-responses` any with the Responses API."""
+    role: Note = ""
+    """What this voter is to look for, in your words. It follows the prompt's instruction."""
+    inputs: Annotated[tuple[Input, ...], Meta(min_length=1)] = INPUTS
+    """What it sees besides the last price. Without `news` it gets no outside text, nor a tool that returns any."""
+    cutoff: str = ""
+    """Last day of its training data, such as `2025-01-31`. An arena awards skill only on later days."""
     latency_ms: Delay = 200
     """Simulated latency of an offline voter in a replay, in milliseconds. Recorded answers keep their own latency."""
     model_id: str = ""
@@ -51,9 +64,11 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """Maximum length of a reply, in tokens, thinking included. Null allows 1,024 tokens, and 16,384 once a hosted
     model has used those up by thinking."""
     reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
-    """For kind `openai`: how long a reasoning model thinks."""
+    """For kinds `openai`, `openai-responses` and `gemini`: how long a reasoning model thinks."""
     seed: Annotated[int, within(0, 2**31 - 1)] | None = None
-    """For kind `openai`: seed that asks the server for repeatable sampling."""
+    """For kinds `openai` and `gemini`: seed that asks the server for repeatable sampling."""
+    stream: bool = False
+    """Receive replies as streams, for servers that demand it or close a silent connection. Not for kind `bedrock`."""
     extra_body: dict[str, Any] = {}
     """More fields for every request to a hosted model. They cannot change the model, the messages or token limits."""
     guardrail: str = ""
@@ -111,7 +126,18 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     @property
     def tool_names(self) -> tuple[str, ...]:
         """The tools that the voter has."""
-        return get_args(Tool)[:-1] if self.tools is None and self.kind == "agent" else self.tools or ()
+        tools = get_args(Tool)[:-1] if self.tools is None and self.kind == "agent" else self.tools or ()
+        return tuple([name for name in tools if is_given(name, self.inputs)])
+
+    @property
+    def reads_prompt(self) -> bool:
+        """Whether the voter reads the whole question, and so can have a role, inputs and a second round."""
+        return self.is_outside and self.kind != "comprehend" and not (self.weights and self.weights.trained)
+
+    @property
+    def reads_texts(self) -> bool:
+        """Whether an outside text can change its answer."""
+        return "news" in self.inputs and self.kind not in ("trend", "coin")
 
     @property
     def takes_steps(self) -> bool:

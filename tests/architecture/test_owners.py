@@ -17,7 +17,14 @@ OWNED: dict[str, tuple[type, ...]] = {
     "goals": (trading.Signal, trading.Statement, trading.Goal, trading.SizedLeg, trading.Trade, trading.Managed),
     "risk": (trading.Wait, trading.Permit, trading.Permits, trading.Approvals),
     "orders": (trading.Order, trading.Lot, trading.Orders),
-    "consensus": (voting.Voting, voting.QuestionsState, voting.ConsensusState, voting.OpenQuestion, voting.Prediction),
+    "consensus": (
+        voting.Voting,
+        voting.QuestionsState,
+        voting.ConsensusState,
+        voting.OpenQuestion,
+        voting.FirstRounds,
+        voting.Prediction,
+    ),
     "memory": (memory.Stored, memory.Totals, memory.Opening, memory.LessonsState),
     "rollout": (rollout.RolloutState, rollout.Trial, rollout.Round),
 }

@@ -18,7 +18,7 @@ from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.connectors.voters.protocol import Answer, no_opinion
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.verdicts import PricePart, PromptPart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import OpinionPart, PricePart, PromptPart, TextPart, VerdictRequested
 
 _QUOTED = (AttributeError, ImportError, NameError, TypeError)
 """Errors whose message is about the code. Other messages may contain an address with a password."""
@@ -35,6 +35,8 @@ class Question(NamedTuple):
     """Vetted texts, newest first."""
     parts: tuple[PromptPart, ...] = ()
     """All parts of the question, such as candles: see `schemas.events.parts`."""
+    opinions: tuple[OpinionPart, ...] = ()
+    """In a second round, the first answers."""
 
 
 class PortfolioQuestion(NamedTuple):
@@ -43,6 +45,7 @@ class PortfolioQuestion(NamedTuple):
     asked_at: int
     instruments: dict[str, Question]
     """By the symbols to give weights to."""
+    opinions: tuple[OpinionPart, ...] = ()
 
 
 def _question_of(request: VerdictRequested) -> Question:
@@ -82,8 +85,10 @@ class FunctionVoter:
         if not any(isinstance(part, PricePart) for part in request.prompt):
             return no_opinion("unavailable", "the question shows no price")
         single = {symbol: _question_of(each) for symbol, each in by_symbol(request).items()}
+        question = PortfolioQuestion(request.observed_at, single) if single else _question_of(request)
+        opinions = tuple(part for part in request.prompt if isinstance(part, OpinionPart))
         try:
-            said = self._vote(PortfolioQuestion(request.observed_at, single) if single else _question_of(request))
+            said = self._vote(question._replace(opinions=opinions))
         except (Exception, SystemExit) as error:  # noqa: BLE001 - as above
             return no_opinion("unavailable", self._described(error))
         if not isinstance(said, dict):

@@ -122,11 +122,11 @@ class Questions:
         )
 
     def _answers_to(self, closing: QuestionEnd, seq: int) -> list[ModelAnswer]:
-        """Return each model's first answer, even if the vote did not wait for it."""
+        """Return each model's answer of the last round, even if the vote did not wait for it."""
         votes = () if isinstance(closing, QuestionScreened) else closing.votes
         counted = {vote.verdict: vote.action for vote in votes}
         found = {vote.model: self._as_counted(vote, seq) for vote in votes}
-        for event in sorted(self._answers.get(closing.question, []), key=seq_of, reverse=True):
+        for event in sorted(self._answers.get(closing.question, []), key=lambda x: (x.is_second_round, -x.seq)):
             if event.seq > seq:
                 continue
             answer = found[event.model] = logged_answer(event)

@@ -29,7 +29,7 @@ def arena(
     samples: Annotated[int, typer.Option(min=1, max=100, help="How often each question is asked.")] = 3,
     protocol: Annotated[str, typer.Option(help="Use a benchmark's dates and rules: stockbench.")] = "",
     cutoff: Annotated[
-        list[str] | None, typer.Option(help="MODEL=DATE, the end of its training: test its memory.")
+        list[str] | None, typer.Option(help="MODEL=DATE, the end of its training. Also tests its memory.")
     ] = None,
     questions: Annotated[int, typer.Option(min=30, max=5000, help="Questions on each side of a cut-off.")] = 200,
     budget_usd: Annotated[str, typer.Option(help="Cap on all model calls of this arena and its resumes.")] = "",
@@ -39,7 +39,9 @@ def arena(
     start: Start = None,
     end: End = None,
     out: Annotated[Path | None, typer.Option(help="Folder for the results. Default: runs/BOOK-arena.")] = None,
-    cassette: Annotated[Path | None, typer.Option(help="Folder of recorded answers. Default: one in --out.")] = None,
+    cassette: Annotated[
+        Path | None, typer.Option(help="Folder of recorded answers. Default: the book's, or one in --out.")
+    ] = None,
     workers: Annotated[int | None, typer.Option(min=1, help="Processes that replay. Default: one per core.")] = None,
     as_json: AsJson = False,
 ) -> None:
@@ -54,6 +56,7 @@ def arena(
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
     from quorum.research.arena.entrants import PROTOCOLS, Entries, field_of
+    from quorum.storage.book.files import cassette_of
 
     cap = amount("--budget-usd", budget_usd, may_be_zero=True) if budget_usd else None
     protocol = protocol and one_of(PROTOCOLS, protocol, "protocol")
@@ -61,8 +64,10 @@ def arena(
     contest = Contest(field, _cutoffs(field.book, cutoff), questions)
     for name in (test.model for test in contest.memory_tests if not test.after.cases):
         tell(f"too little data follows the cut-off of {name!r}, so only its recall is tested")
+    for name in contest.untested:
+        tell(f"too little data precedes the cut-off of {name!r}, so its memory is not tested")
     folder = out or Path("runs") / f"{book.stem}-arena"
-    cassette = cassette or folder / "cassette"
+    cassette = cassette or cassette_of(field.book, book) or folder / "cassette"
     costs = contest.estimate(cassette)
     if not as_json and any(each.questions for each in costs):
         print_estimate(field.book, costs)
@@ -89,7 +94,7 @@ def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
 
 
 def _print(board: Leaderboard, page: Path) -> None:
-    from quorum.reports.pages.arena import HEADINGS, LEGEND
+    from quorum.reports.pages.arena import HEADINGS, LEGEND, LIKENESS_HEADINGS, LIKENESS_LEGEND
 
     emphasize(board.conclusion)
     say(f"{board.start} to {board.end}; days: {board.days:,}, samples: {board.samples}, trials: {board.trials:,}")
@@ -97,6 +102,11 @@ def _print(board: Leaderboard, page: Path) -> None:
     for part in (slice(1, 5), slice(5, None)):  # one table is too wide for a terminal
         print_table(("", *HEADINGS[part]), ((row[0], *row[part]) for row in rows))
     say(LEGEND)
+    if board.likeness:
+        print_table(LIKENESS_HEADINGS, (each.cells() for each in board.likeness))
+        say(LIKENESS_LEGEND)
+    if board.second_round:
+        emphasize("", board.second_round.sentence)
     for each in board.memory:
         found = each.finding
         emphasize("", each.sentence)

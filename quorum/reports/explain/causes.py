@@ -75,7 +75,9 @@ class Step(Entry, frozen=True, kw_only=True):
 class Prompt(msgspec.Struct, frozen=True, kw_only=True):
     """A question as a language model reads it."""
 
-    question: str
+    asked: str
+    """Id of the `QuestionAsked`."""
+    models: list[str]
     system: str
     user: str
 
@@ -103,14 +105,23 @@ def chain_of(timeline: Timeline, event: Event) -> Chain:
     """Return the causes and the effects of an event."""
     causes, missing = _walk(timeline, event, _causes)
     effects, _ = _walk(timeline, event, _effects)
-    requests = {step.event.question: step.event for step in causes if isinstance(step.event, verdicts.QuestionAsked)}
-    prompts = {question: render(request) for question, request in requests.items()}
+    questions = (step.event for step in causes if isinstance(step.event, verdicts.QuestionAsked))
     return Chain(
         causes=causes,
         effects=[entry_of(timeline, each) for each in sorted((step.event for step in effects[1:]), key=log_order)],
-        prompts=[Prompt(question=question, system=each.system, user=each.user) for question, each in prompts.items()],
+        prompts=[prompt for asked in questions for prompt in _prompts(asked)],
         missing=missing,
     )
+
+
+def _prompts(asked: verdicts.QuestionAsked) -> list[Prompt]:
+    """Return the different prompts that the models of a question got."""
+    readers: dict[tuple[str, str], list[str]] = {}
+    for request in asked.requests():
+        readers.setdefault(render(request)[:2], []).append(request.model)
+    return [
+        Prompt(asked=asked.id, models=models, system=system, user=user) for (system, user), models in readers.items()
+    ]
 
 
 def _walk(
@@ -238,6 +249,10 @@ def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
 
 
 def _cited(timeline: Timeline, request: verdicts.QuestionAsked) -> Iterator[Event | str]:
+    if request.is_second_round:
+        first = timeline.get(request.id.removeprefix(verdicts.SECOND_ROUND), ("verdict-requests",)) or request
+        answers = timeline.between(first.seq, request.seq, verdicts.VerdictGiven)
+        yield from (each for each in answers if each.question == request.question)
     yield from timeline.between(request.seq, request.seq, decisions.NewsVetted)
     for part in request.prompt:
         if isinstance(part, verdicts.TextPart):

@@ -242,7 +242,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.NewsFlagged: lambda e: f"A text from {e.source} was withheld: {_FLAGGED[e.reason]} ({e.claim})",
     verdicts.QuestionAsked: lambda e: (
         f"{', '.join(e.models)} {'was' if len(e.models) == 1 else 'were'} asked about {e.instrument}"
-        f" {_TRIGGERS[e.trigger]}" + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
+        f" {'in a second round' if e.is_second_round else _TRIGGERS[e.trigger]}"
+        + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
     ),
     PassagesRequested: lambda e: f"The documents on {e.key} were searched for: {e.query}",
     PassagesRetrieved: lambda e: _with(f"Passages found on {e.key}: {len(e.passages)}", e.failure),

@@ -22,7 +22,7 @@ from quorum.reports.explain.evidence import Answer, Evidence, Signal
 from quorum.reports.explain.verdict import Call, Cited, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.targets import TargetsStated
-from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, PricePart, TextPart, VerdictGiven
+from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, OpinionPart, PricePart, TextPart, VerdictGiven
 
 INDENT = "  "
 _ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "place", "v")
@@ -54,9 +54,7 @@ def verdict_lines(why: Why) -> Iterator[str]:
 
 def order_lines(evidence: Evidence) -> Iterator[str]:
     """Yield the lines that explain an order, from the question to the venue's response."""
-    for request in evidence.requests[:1]:
-        cites = dict.fromkeys(part.cites for part in request.prompt if hasattr(part, "cites"))
-        yield from _block(f"question {request.question}", [f"prompt {request.prompt_version}", *cites])
+    yield from _question_lines(evidence)
     for answer in evidence.verdicts:
         yield from _block(f"verdict {answer.id}", _answer_lines(answer))
     if evidence.consensus:
@@ -74,6 +72,19 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
         yield from _block("checks passed", list(map(describe_check, evidence.approval.checks)))
     for event in evidence.venue:
         yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
+
+
+def _question_lines(evidence: Evidence) -> Iterator[str]:
+    """Yield what any of the voters was shown."""
+    for request in evidence.requests[:1]:
+        parts = [part for each in evidence.requests for part in each.prompt]
+        cites = dict.fromkeys(part.cites for part in parts if hasattr(part, "cites"))
+        yield from _block(f"question {request.question}", [f"prompt {request.prompt_version}", *cites])
+        for model, part in {part.model: part for part in parts if isinstance(part, OpinionPart)}.items():
+            said = part.action if part.weights is None else describe_weights(part.weights)
+            yield from _block(
+                f"first answer of {model}", [f"{said} with confidence {part.confidence:g}", *_lines(part.text)]
+            )
 
 
 def _target_lines(stated: TargetsStated, instrument: str) -> list[str]:
@@ -120,6 +131,7 @@ def _block(title: str, lines: list[str]) -> Iterator[str]:
 def _answer_lines(verdict: Answer) -> list[str]:
     """Return the lines of a model's answer."""
     head = f"{verdict.model} on {verdict.instrument}, {moment(verdict.observed_at)} UTC"
+    head += ", in the second round" * verdict.is_second_round
     if not isinstance(verdict, VerdictGiven):
         return [head, f"failed: {verdict.reason}", *_lines(verdict.detail)]
     levels = (("size", verdict.size_hint), ("stop", verdict.stop_price), ("target", verdict.target_price))
@@ -203,6 +215,7 @@ def _vote_lines(why: Why) -> list[str]:
     if why.vote is None:
         return ["no vote on this question was recorded"]
     reason = "the model had no vote on this question" if why.request and why.request.shadow else "it came too late"
+    reason = "the model was asked again in a second round" if why.was_asked_again else reason
     counted = "this verdict was counted" if why.counted else f"this verdict was not counted: {reason}"
     return [counted, *_signal_lines(why.vote)]
 

@@ -82,6 +82,8 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Recorded verdict that this one repeats without a call."""
     cited: tuple[Cited, ...] = ()
     vote: Signal | None = None
+    was_asked_again: bool = False
+    """Whether a second round has replaced this verdict."""
     counted: Vote | None = None
     """The verdict as the vote counted it; None if it came too late, or if there was no vote."""
     outcome: OutcomeMeasured | None = None
@@ -109,6 +111,7 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
     request = requests_of([asked]).get(verdict.request_id) if asked else None
     recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
     signal: Signal | None = _first(place, "question", verdict.question, span, *get_args(Signal))
+    rounds = place.find([mark_of(verdict.question)], span, QuestionAsked) if not verdict.is_second_round else ()
     prompt = render(request) if request else None
     steps = _tool_calls(place, verdict)
     return Why(
@@ -122,6 +125,7 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
         recorded=recorded,
         cited=tuple(_cited(place, request, archives)) if request else (),
         vote=signal,
+        was_asked_again=any(each.is_second_round and verdict.model in each.models for each in rounds),
         counted=next((vote for vote in signal.votes if vote.verdict == verdict.id), None) if signal else None,
         outcome=_first(place, "prediction", verdict.id, span, OutcomeMeasured),
     )

@@ -49,6 +49,14 @@ class Votes(msgspec.Struct, frozen=True):
     """Share of the answers that are missing, invalid or late."""
     cost_usd: Decimal = Decimal(0)
     days: tuple[VoteDay, ...] = ()
+    dates: tuple[int, ...] = ()
+    """The UTC day since 1970 of each of `days`."""
+    stakes: dict[str, float] = {}
+    """The result of each vote that had one, by its instrument and the time of its question."""
+    versions: tuple[str, ...] = ()
+    """The model versions that providers have reported."""
+    closed_on: tuple[int, ...] = ()
+    """The UTC day on which each round trip ended."""
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):

@@ -29,8 +29,11 @@ HEADINGS = (
 )
 LEGEND = (
     "Figures are means over the samples, with 95 % intervals. The rank is the range that the data allow. Each p is how"
-    " often chance does as well in so many trials; skill takes 0.05 or less in both."
+    " often chance does as well in so many trials; skill takes 0.05 or less in both, on the days after a model's"
+    " training cut-off."
 )
+LIKENESS_HEADINGS = "voters", "questions", "same vote %", "by chance %", "kappa"
+LIKENESS_LEGEND = "Kappa is 0 for independent voters, and 1 for copies, whose agreement adds nothing."
 
 
 class Figure(msgspec.Struct, frozen=True):
@@ -60,6 +63,8 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
     failure_pct: float | None = None
     cost_usd: Decimal | None = None
     """Cost of one sample's answers, whenever they were recorded."""
+    judged_days: int | None = None
+    """Number of days behind the p-values and the finding: those after its models' cut-offs."""
     votes_p_value: float | None = None
     profit_p_value: float | None = None
     luck: str = ""
@@ -77,6 +82,35 @@ class Standing(msgspec.Struct, frozen=True, kw_only=True):
         """Return the row for the web UI."""
         metrics = {"total_return_pct": self.return_pct.value, "max_drawdown_pct": self.drawdown_pct.value}
         return StudyRow({"entrant": self.name}, dict(metrics), cells=dict(zip(HEADINGS, self.cells(), strict=True)))
+
+
+class Likeness(msgspec.Struct, frozen=True):
+    """How alike two voters are, over all samples."""
+
+    voters: tuple[str, str]
+    questions: int
+    same_pct: float
+    chance_pct: float
+    """How often independent voters with the same shares of BUY, SELL and HOLD would agree."""
+    kappa: float | None
+    """Cohen's kappa; None if both always give one and the same vote."""
+
+    def cells(self) -> list[str]:
+        """Return the row under `LIKENESS_HEADINGS`."""
+        shares = number(self.same_pct, 1), number(self.chance_pct, 1)
+        return [" and ".join(self.voters), f"{self.questions:,}", *shares, number(self.kappa)]
+
+
+class SecondRound(msgspec.Struct, frozen=True):
+    """What the second round has changed, as means over the samples."""
+
+    changed_votes: float
+    gain: float
+    """In the book's currency, before the bill."""
+    cost_usd: Decimal
+    has_earned_cost: bool | None
+    """None if the data cannot tell."""
+    sentence: str
 
 
 class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
@@ -98,11 +132,19 @@ class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
     """Why an entrant has no standing, by its name."""
     memory: list[Any]
     """The conclusions of the memory tests."""
+    likeness: list[Likeness]
+    second_round: SecondRound | None
 
     def write(self, folder: Path, curves: list[dict[str, Any]]) -> None:
         """Write the page with these traces of returns, and then the result."""
         layout = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, "hovermode": "x"}
-        context = {"board": self, "headings": HEADINGS, "legend": LEGEND}
+        context = {
+            "board": self,
+            "headings": HEADINGS,
+            "legend": LEGEND,
+            "likeness_headings": LIKENESS_HEADINGS,
+            "likeness_legend": LIKENESS_LEGEND,
+        }
         with atomic_write(folder / PAGE) as path:
             write_page("arena", path, {"traces": curves, "layout": layout}, context, script_of="sweep")
         Study("arena", self.conclusion, [*self.caveats, LEGEND], [each.row() for each in self.standings]).write(folder)

@@ -286,7 +286,7 @@ class Valuation:
             request=asked.request if asked else event.id,
             instrument=event.instrument,
             deadline_at=event.deadline_at,
-            waiting_for=(*(asked.waiting_for if asked else ()), *voters),
+            waiting_for=(*(asked.waiting_for if asked and not event.is_second_round else ()), *voters),
         )
 
     def on_verdict(self, event: verdicts.VerdictGiven | verdicts.VerdictFailed) -> None:

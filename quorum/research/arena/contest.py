@@ -18,8 +18,9 @@ from quorum.replay.cassette.gateway import load_asked
 from quorum.replay.process_pool import Pool
 from quorum.reports.measures.sweep_outcomes import sweep_caveats
 from quorum.reports.pages.arena import Leaderboard
-from quorum.research.arena.entrants import COIN, HOLD, Field
-from quorum.research.arena.standings import MEMORY, Results, conclusions, median_sample, standings_of
+from quorum.research.arena.entrants import COIN, HOLD, PANELS, SECOND, Field
+from quorum.research.arena.panel import likenesses, second_round_of
+from quorum.research.arena.standings import MEMORY, PREDICTS, SKILL, Results, conclusions, median_sample, standings_of
 from quorum.research.experiments.experiment import Preview, check_periods
 from quorum.research.experiments.model_answers import Asker, left_to_ask
 from quorum.research.experiments.outputs import line_of
@@ -30,8 +31,10 @@ from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclu
 from quorum.research.recall.question_variants import MIN_CASES, Design, Plan, plan_of, read_history
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.web_search import searches_web
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import VOTE_NAME
+from quorum.schemas.zones import day_of
 from quorum.storage.trial_log import count_trials, record_trials
 
 DAYS_PER_QUESTION = 0.3
@@ -46,7 +49,7 @@ class Contest:
         """Plan everything, and ask no model. Raises QuorumError.
 
         `cutoffs` has the end of training of each model whose memory is tested, in ns. That test takes its `questions`
-        from the whole archive, so that the backtests can be short.
+        from the whole archive, so that the backtests can be short. These dates replace those in the book.
         """
         plan = field.plan
         books = {candidate: plan.book(candidate) for candidate in plan.candidates()}
@@ -55,26 +58,37 @@ class Contest:
         self._rows = {candidate.models: plan.rows(candidate, plan.periods) for candidate in books}
         self._span = Span(next(iter(plan.books.values())).archive, *plan.periods[0][:2])
         self.memory_tests = _memory_tests(field.book, self._span.archive, cutoffs, questions) if cutoffs else []
+        self.untested = [name for name in cutoffs if all(test.model != name for test in self.memory_tests)]
+        """Models with too few questions before their cut-off."""
+        days = {name: at // NS_PER_DAY for name, at in cutoffs.items()}
+        self._cutoffs = {name: _cutoff(book, book.asked, days) for name, book in self._books.items()}
         self.missing: dict[str, str] = {}
         """Why answers are missing, by entrant or memory test."""
         self._answered: set[str] = set()
         """Entrants and tests for which the estimate found nothing to ask. They need no key."""
         self._memory: list[Conclusion] = []
 
-    def _asking(self) -> Iterator[tuple[str, Book]]:
-        """Yield each entrant's name with the book of each sample. The consensus reuses answers if it can."""
+    @property
+    def _reuses(self) -> bool:
+        """Whether the voters get the same first questions together as alone."""
         panel = self.field.book
         is_alike = all(self._books[name].slots == panel.slots for name in asked_outside(panel))
-        reuses = is_alike and not (panel.questions_depend_on_trades or panel.questions_follow_rule)
+        return is_alike and not (panel.questions_depend_on_trades or panel.questions_follow_rule)
+
+    def _asking(self) -> Iterator[tuple[str, Book]]:
+        """Yield each entrant's name with the book of each sample, unless others' answers suffice for it."""
         for name, book in self._books.items():
-            if book.asks_outside and not (name == VOTE_NAME and reuses):
+            if book.asks_outside and not (name == VOTE_NAME and self._reuses):
                 yield from ((name, drawn(book, 0, row.sample)) for row in self._rows[name])
 
     def estimate(self, cassette: Path) -> list[Estimate]:
         """Return the cost of what the cassette does not answer, for each entrant and memory test."""
         found: dict[str, list[Estimate]] = {}
         for name, book in self._asking():
-            found.setdefault(name, []).extend(estimate(book, self._span, cassette, lambda _: None))
+            first_rounds = not (name == SECOND and self._reuses)
+            found.setdefault(name, []).extend(
+                estimate(book, self._span, cassette, lambda _: None, first_rounds=first_rounds)
+            )
         for test in self.memory_tests:
             book, recorded = self._books[test.model], load_asked(cassette).recorded
             left = left_to_ask(book, test.requests(), recorded)
@@ -103,7 +117,7 @@ class Contest:
 
     def ask(self, asker: Asker) -> None:
         """Record each voter's answers, and conclude the memory tests. A model that fails does not stop the others."""
-        self._ask(asker, self._rows.keys() - {VOTE_NAME})
+        self._ask(asker, self._rows.keys() - set(PANELS))
         for test in self.memory_tests:
             name, book = f"memory of {test.model}", self._books[test.model]
             if name not in self._answered and (why := asker.ask_these(book, list(test.requests()))):
@@ -113,12 +127,12 @@ class Contest:
 
     def replay_voters(self, runner: Runner) -> Results:
         """Replay all entrants but the consensus, unless that has been done."""
-        return self._replayed(runner, [name for name in self._rows if name != VOTE_NAME])
+        return self._replayed(runner, [name for name in self._rows if name not in PANELS])
 
     def finish(self, runner: Runner, asker: Asker, folder: Path) -> Leaderboard:
         """Add the consensus and write the leaderboard. Raises QuorumError if not even the coin has a result."""
         if not any(name in self.field.book.asked for name, _ in self._excluded(self.replay_voters(runner))):
-            self._ask(asker, [VOTE_NAME])  # without one of its voters, it would be paid for and not ranked
+            self._ask(asker, PANELS)  # without one of its voters, it would be paid for and not ranked
         plan, results = self.field.plan, self._replayed(runner, self._rows)
         coin, excluded = results[COIN][0], dict(self._excluded(results))
         if COIN in excluded or not (coin.votes.days and coin.days):
@@ -131,9 +145,13 @@ class Contest:
         results[HOLD] = [replace(coin, returns=coin.market)]
         remembering = self._remembering(coin.days[0] * NS_PER_DAY)
         standings = [
-            replace(each, finding=MEMORY) if each.name in remembering else each
-            for each in standings_of(results, trials, plan.periods_per_year)
+            replace(each, finding=MEMORY)
+            if each.name in remembering and each.finding not in (SKILL, PREDICTS)
+            else each
+            for each in standings_of(results, trials, plan.periods_per_year, self._cutoffs)
         ]
+        may_remember = [name for name, at in self._cutoffs.items() if at is None or at >= coin.days[0]]
+        book, has_both = self.field.book, results.keys() >= set(PANELS)
         board = Leaderboard(
             name=plan.name,
             start=day(coin.days[0] * NS_PER_DAY),
@@ -141,12 +159,14 @@ class Contest:
             days=len(coin.days),
             samples=plan.matrix.samples,
             trials=trials,
-            conclusion=" ".join(conclusions(standings)),
+            conclusion=" ".join(conclusions(standings, may_remember)),
             caveats=caveats,
             spent_usd=asker.spent(),
             standings=standings,
             excluded=excluded,
             memory=self._memory,
+            likeness=list(likenesses(results, book.asked)),
+            second_round=second_round_of(book, results[VOTE_NAME], results[SECOND]) if has_both else None,
         )
         styles = dict(zip(results, cycle(LINES), strict=False)) | {COIN: ("dot", "hold"), HOLD: ("solid", "hold")}
         curves = [line_of(name, hue, dash, [median_sample(results[name])]) for name, (dash, hue) in styles.items()]
@@ -160,7 +180,7 @@ class Contest:
         for name, samples in results.items():
             if failure := max(each.failure for each in samples):
                 yield name, failure
-            elif name == VOTE_NAME and (lacking := [each for each in failing if each in self.field.book.asked]):
+            elif name in PANELS and (lacking := [each for each in failing if each in self.field.book.asked]):
                 yield name, f"it lacks the votes of {', '.join(lacking)}"
             elif name in failing:
                 yield name, f"{100 * shares[name]:.0f} % of a sample's answers are missing, invalid or late"
@@ -181,18 +201,50 @@ class Contest:
                 yield f"{name} stopped trading on {stop.at[:10]}: {stop.why}."
             elif not any(each.fills for each in samples):
                 yield f"{name} never traded."
-        outside = [name for name in results if name != VOTE_NAME and self._books[name].asks_outside]
+        outside = [name for name in results if name not in PANELS and self._books[name].asks_outside]
         if alike := [
             name for name in outside if len({each.votes.days for each in results[name]}) == 1 < len(results[name])
         ]:
             yield f"All samples voted alike for {', '.join(alike)}, as they do with a seed or a temperature of 0."
-        tested = {test.model for test in self.memory_tests}
-        if untested := [name for name in asked_outside(self.field.book) if name in results and name not in tested]:
-            yield f"{', '.join(untested)} may remember this period from training; test that with --cutoff MODEL=DATE."
+        yield from self._on_cutoffs(results)
         firsts = {name: samples[0] for name, samples in results.items()}
         for text in sweep_caveats(list(firsts.values())):
             whose = [name for name, each in firsts.items() if text in each.unmodeled.values()]
             yield f"{', '.join(whose)}: {text}" if 0 < len(whose) < len(firsts) else text
+
+    def _on_cutoffs(self, results: Results) -> Iterator[str]:
+        book = self.field.book
+        for name in (name for name in asked_outside(book) if name in results):
+            cutoff, days = self._cutoffs[name], results[name][0].days
+            if len(versions := sorted({each for sample in results[name] for each in sample.votes.versions})) > 1:
+                yield f"{name} has answered as {' and as '.join(versions)}; its cut-off must be that of the newest."
+            if searches_web(book, name):
+                yield f"{name} searches the web, where it can read what happened, so it cannot show skill."
+            elif cutoff is None:
+                yield f"{name} cannot show skill without its training cut-off; add --cutoff {name}=DATE."
+            elif not cutoff:
+                yield f"If {name} has learned from this period, add --cutoff {name}=DATE."
+            elif (later := sum(each > cutoff for each in days)) < len(days):
+                yield (
+                    f"{name} is judged on the {later:,} of {len(days):,} days after its cut-off,"
+                    f" {day(cutoff * NS_PER_DAY)}. Returns and accuracy include the days that it may remember."
+                )
+
+
+def _cutoff(book: Book, voters: Sequence[str], stated: Mapping[str, int]) -> int | None:
+    """Return the last day since 1970 that any of some voters may know; None if a language model's is unknown."""
+    days: list[int | None] = []
+    for name in voters:
+        model = book.models[name]
+        if searches_web(book, name):
+            return None
+        if name in stated or model.cutoff:
+            days.append(stated.get(name, day_of(model.cutoff)))
+        elif model.uses:
+            days.append(_cutoff(book, model.uses, stated))
+        elif model.is_hosted or model.kind in ("local", "agent"):
+            return None
+    return None if None in days else max(filter(None, days), default=0)
 
 
 def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], questions: int) -> list[Plan]:
@@ -200,7 +252,8 @@ def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], quest
     horizon_min = max(book.strategy.bias_ttl_min, book.analysts.every_min)
     design = Design(questions, max(MIN_CASES, round(DAYS_PER_QUESTION * questions)), horizon_min)
     history = read_history(book, Span(archive, None, None), lambda _: None)
-    return [plan_of(book, history, name, at, design) for name, at in cutoffs.items()]
+    plans = [plan_of(book, history, name, at, design) for name, at in cutoffs.items()]
+    return [each for each in plans if each.before.cases]
 
 
 def _total(name: str, estimates: Sequence[Estimate]) -> Estimate:

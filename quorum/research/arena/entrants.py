@@ -15,12 +15,15 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.accounting import VOTE_NAME
-from quorum.storage.book.files import archive_of, build_book, read_settings
+from quorum.storage.book.files import archive_of, build_book, period_of, read_settings
 from quorum.storage.book.model_option import PATIENT_S, model_named
 from quorum.storage.book.overrides import assignments
 from quorum.storage.time_span import parse_span
 
 COIN, HOLD = "coin", "buy and hold"
+SECOND = f"{VOTE_NAME} + second round"
+PANELS = VOTE_NAME, SECOND
+"""The entrants in which all voters vote."""
 _OPEN_VOTE: dict[str, Any] = {
     "analysts.screen": "",
     "consensus.fallback": "",
@@ -108,7 +111,7 @@ def field_of(path: Path, entries: Entries) -> Field:
         if {base_of(each.id) for each in written.instruments} != protocol.symbols or start or end or is_changed:
             caveats.append(f"Your instruments, dates or --set depart from the protocol {entries.protocol}.")
         start, end = start or protocol.start, end or protocol.end
-    data = with_values(data, _panel(voters) | _OPEN_VOTE)
+    data = with_values(data, _panel(voters, second_round=written.consensus.second_round) | _OPEN_VOTE)
     if entries.models:  # the book was not written for them; a longer deadline would drop questions
         every_s = 60 * build_book(data, path).analysts.every_min
         data["analysts"].setdefault("deadline_s", min(PATIENT_S, every_s // 2))
@@ -118,7 +121,7 @@ def field_of(path: Path, entries: Entries) -> Field:
     archive = archive_of(book, path.absolute(), entries.archive)
     file = BookFile(data, partial(build_book, path=path), archive.resolve() if isinstance(archive, Path) else archive)
     matrix = Matrix(books=(path.name,), models=dict(_panels(book, entries.prompts)), samples=entries.samples)
-    period = Window(*parse_span(start, end))
+    period = Window(*period_of(book, parse_span(start, end)))
     return Field(Plan(path.stem, matrix, {path.name: file}, [{}], (period,), book.periods_per_year), book, caveats)
 
 
@@ -131,8 +134,12 @@ def _under(name: str, data: dict[str, Any], book: Book) -> dict[str, Any]:
     return changed
 
 
-def _panel(voters: Sequence[str]) -> dict[str, Any]:
-    return {"analysts.models": list(voters), "consensus.agree": len(voters) // 2 + 1}
+def _panel(voters: Sequence[str], *, second_round: bool = False) -> dict[str, Any]:
+    return {
+        "analysts.models": list(voters),
+        "consensus.agree": len(voters) // 2 + 1,
+        "consensus.second_round": second_round,
+    }
 
 
 def _panels(book: Book, prompts: Sequence[str]) -> Iterator[tuple[str, dict[str, Any]]]:
@@ -148,4 +155,6 @@ def _panels(book: Book, prompts: Sequence[str]) -> Iterator[tuple[str, dict[str,
             yield f"{name} + {each.stem}", _panel([name]) | {"analysts.prompt": str(prompt)}
     if len(book.asked) > 1:
         yield VOTE_NAME, _panel(book.asked)
+    if book.consensus.second_round:
+        yield SECOND, _panel(book.asked, second_round=True)
     yield COIN, _panel([COIN])

@@ -77,7 +77,7 @@ def votes_p_value(votes: dict[str, Floats], trials: int) -> float | None:
         return None
     usual_stake, usual_move = stake.sum() / count.sum(), move.sum() / count.sum()
     timing = earned - usual_stake * move - usual_move * (stake - usual_stake * count)
-    return min(1.0, trials * max(_chance(earned), _chance(timing)))
+    return min(1.0, trials * max(chance_of(earned), chance_of(timing)))
 
 
 def rank_ranges(returns: Sequence[Floats]) -> list[tuple[int, int]]:
@@ -87,12 +87,12 @@ def rank_ranges(returns: Sequence[Floats]) -> list[tuple[int, int]]:
     """
     growth, count = [np.log(np.maximum(1 + each, NOISE)).mean(axis=0) for each in returns], len(returns)
     beats = np.array(
-        [[_chance(one - other) * count * max(count - 1, 1) <= LEVEL for other in growth] for one in growth]
+        [[chance_of(one - other) * count * max(count - 1, 1) <= LEVEL for other in growth] for one in growth]
     )
     return [(1 + int(beats[:, k].sum()), count - int(beats[k].sum())) for k in range(count)]
 
 
-def _chance(gains: Floats) -> float:
+def chance_of(gains: Floats) -> float:
     """Return the p-value of "the daily gains are no more than 0 on average".
 
     Their sum is scaled by the root of their squares, so that one wild day proves nothing (Efron 1969).

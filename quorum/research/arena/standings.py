@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
+from itertools import compress
 
 import numpy as np
 from msgspec.structs import replace
@@ -18,10 +19,12 @@ from quorum.schemas.events.verdicts import NOTHING
 Results = Mapping[str, Sequence[Outcome]]
 """The outcome of each sample, by entrant."""
 SKILL, PREDICTS, MEMORY, CHANCE, UNKNOWN = "skill", "predicts", "memory", "could be luck", "too few days"
+UNDATED = "could be memory"
 _SENTENCES = {
     SKILL: "Votes and profit are more than luck for {}; confirm that on new data.",
     PREDICTS: "The votes of {} predict prices, but no profit beyond luck is shown.",
     MEMORY: "The memory test finds that this period is known to {}.",
+    UNDATED: "The votes of {} fit the prices, but a model may have read what happened; see the notes.",
 }
 
 
@@ -30,8 +33,13 @@ def median_sample(samples: Sequence[Outcome]) -> Outcome:
     return sorted(samples, key=lambda each: each.end_equity)[(len(samples) - 1) // 2]
 
 
-def standings_of(results: Results, trials: int, periods_per_year: int) -> list[Standing]:
-    """Measure the entrants, the highest return first."""
+def standings_of(
+    results: Results, trials: int, periods_per_year: int, cutoffs: Mapping[str, int | None]
+) -> list[Standing]:
+    """Measure the entrants, the highest return first.
+
+    `cutoffs` has the last day since 1970 that each entrant may know from training; None if that is unknown.
+    """
     returns = [np.array([each.returns for each in samples]) for samples in results.values()]
     standings = []
     for (name, samples), own, ranks in zip(results.items(), returns, significance.rank_ranges(returns), strict=True):
@@ -47,13 +55,40 @@ def standings_of(results: Results, trials: int, periods_per_year: int) -> list[S
                 *map(votes.__getitem__, ("rose", "moved") if name == HOLD else ("right", "staked"))
             ),
         )
-        standings.append(standing if name == HOLD else _judged(standing, samples, trials, periods_per_year))
+        if name != HOLD:
+            standing = _judged(
+                standing, [_after(each, cutoffs[name] or 0) for each in samples], trials, periods_per_year
+            )
+            if cutoffs[name] is None and standing.finding in (SKILL, PREDICTS):
+                standing = replace(standing, finding=UNDATED, luck="")
+        standings.append(standing)
     return sorted(standings, key=lambda each: -each.return_pct.value)
+
+
+def _after(run: Outcome, day: int) -> Outcome:
+    """Return what the tests read of a run, without the days up to this one."""
+    votes, is_later = run.votes, [each > day for each in run.days]
+    daily = {name: tuple(compress(getattr(run, name), is_later)) for name in ("days", "returns", "market", "cash")}
+    return replace(
+        run,
+        **daily,
+        end_equity=float(np.prod(np.add(1, daily["returns"]))),
+        trades=sum(each > day for each in votes.closed_on),
+        votes=replace(votes, days=tuple(compress(votes.days, (each > day for each in votes.dates)))),
+    )
 
 
 def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods_per_year: int) -> Standing:
     """Add the tests. Profit alone is no skill, because the book's rule may have made it."""
     run, votes = median_sample(samples), [each.votes for each in samples]
+    standing = replace(
+        standing,
+        failure_pct=round(100 * sum(each.failed_share for each in votes) / len(votes), 4),
+        cost_usd=round(sum((each.cost_usd for each in votes), NOTHING) / len(votes), 6),
+        judged_days=len(run.days),
+    )
+    if not (run.days and run.votes.days):
+        return replace(standing, finding=UNKNOWN)
     yearly = returns_per_year(run.days, periods_per_year)
     own, market, cash = np.array((run.returns, run.market, run.cash_returns))
     luck = judge(own[:, None], 0, trials, yearly, market, cash=cash[:, None], trades=run.trades)
@@ -61,8 +96,6 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
     shown = SKILL if luck.finding == "skill" else PREDICTS
     return replace(
         standing,
-        failure_pct=round(100 * sum(each.failed_share for each in votes) / len(votes), 4),
-        cost_usd=round(sum((each.cost_usd for each in votes), NOTHING) / len(votes), 6),
         votes_p_value=chance,
         profit_p_value=luck.figures.chance if luck.figures else None,
         luck=luck.sentence,
@@ -70,15 +103,17 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
     )
 
 
-def conclusions(standings: Sequence[Standing]) -> Iterator[str]:
+def conclusions(standings: Sequence[Standing], may_remember: Container[str]) -> Iterator[str]:
     """Yield who leads, whether that lead is real, and who has shown what."""
     first, findings = standings[0], {each.finding for each in standings if not each.is_baseline}
     rivals = f"but on these data it may rank as low as {first.ranks[1]} of {len(standings)}"
-    yield f"The highest return is that of {first.name}, {'by more than chance' if first.ranks[1] == 1 else rivals}."
+    lead = "but it may remember some of these days" if first.name in may_remember else "by more than chance"
+    yield f"The highest return is that of {first.name}, {lead if first.ranks[1] == 1 else rivals}."
     for finding, sentence in _SENTENCES.items():
         if names := [each.name for each in standings if each.finding == finding]:
             yield sentence.format(", ".join(names))
     if findings == {UNKNOWN}:
-        yield f"Telling skill from luck takes votes on at least {significance.MIN_DAYS} days."
+        after = " after a model's cut-off" if may_remember else ""
+        yield f"Telling skill from luck takes votes on at least {significance.MIN_DAYS} days{after}."
     elif not findings & _SENTENCES.keys():
         yield "No entrant has shown that it predicts better than chance."

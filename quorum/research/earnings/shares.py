@@ -44,6 +44,11 @@ def earnings_of(
     book, voters = run.book, run.book.analysts.models
     if not voters:
         raise BookError(f"{run.folder}: no model votes in this book; `quorum explain` splits its profit")
+    if book.consensus.second_round:
+        raise BookError(
+            f"{run.folder}: a second answer depends on the other voters, so none can be taken out; replay it with"
+            " --set consensus.second_round=false"
+        )
     if len(voters) > MAX_VOTERS:
         raise BookError(
             f"{run.folder}: has {len(voters)} voters, and each doubles the replays; use at most {MAX_VOTERS}"

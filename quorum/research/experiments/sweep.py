@@ -33,7 +33,7 @@ from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.process_pool import DIED, Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.caveats import of_fallback
+from quorum.reports.measures.caveats import of_fallback, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
@@ -233,16 +233,15 @@ class SharedData:
         closes = {each.name: each.market.price for each in run.desk.listed}
         times, equity = marked_equity(log.accounts, book, log.first_clock, self._priced, closes)
         changes = [event for event in log.accounts if type(event) is PositionChanged]
-        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
-        trades = sum(trips[change.instrument].book(change) is not None for change in changes)
+        closed_at, ends_open = log.round_trips()
         counted = Outcome(
             setting=setting,
             orders=log.counts[OrderRequested],
             fills=log.counts[OrderFilled],
             breakers=log.counts[BreakerTripped],
             fees=float(changes[-1].total_fees) if changes else 0.0,
-            trades=trades,
-            ends_open=any(trip.side for trip in trips.values()),
+            trades=len(closed_at),
+            ends_open=ends_open,
         )
         return self._measured(counted, run, log, times, equity)
 
@@ -281,7 +280,7 @@ class SharedData:
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
             unfunded=tuple(watch.unfunded(book, end)),
-            unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book),
+            unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book) | of_web_search(book),
             days=tuple(days.counted.tolist()),
             utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
             returns=tuple(days.returns(times, equity).tolist()),
@@ -328,6 +327,13 @@ class SweepLog:
         if type(event) is not EquityMarked:
             self._count(event)
 
+    def round_trips(self) -> tuple[list[int], bool]:
+        """Return when each round trip ended, in ns, and whether one is still open."""
+        trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
+        changes = (event for event in self.accounts if type(event) is PositionChanged)
+        closed_at = [each.observed_at for each in changes if trips[each.instrument].book(each) is not None]
+        return closed_at, any(trip.side for trip in trips.values())
+
     def _count(self, event: Event) -> None:
         self.counts[type(event)] += 1
         self.watch.apply(event)
@@ -351,6 +357,8 @@ def question_settings(book: Book) -> bytes:
         instruction_of(book),
         book.documents,
         weighted,
+        book.execution.at == "same_close",
+        [(each.name, each.traded, each.member) for each in book.instruments],
         {name: value for name, value in shown.items() if book.shows(name)},
     )
     return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus, terms))

@@ -59,8 +59,9 @@ def backtest(job: Job) -> Outcome:
         if job.code != code_digest():
             return failure(f"Quorum or its libraries differ on {gethostname()}; install the same versions everywhere")
         book = decode_book(job.book)
-        log = VoteLog(book) if job.scores_votes else None
-        outcome = _shared_data(job, book).outcome(book, {}, log)
+        shared = _shared_data(job, book)
+        log = VoteLog(book, shared.frames) if job.scores_votes else None
+        outcome = shared.outcome(book, {}, log)
         return replace(outcome, votes=log.votes()) if log else outcome
     except QuorumError as error:
         return failure(str(error))

@@ -151,7 +151,7 @@ class Voters:
         """Index the session's questions, and the first verdict on each."""
         self._end = session.end
         requests = list(requests_of(session.derived(QuestionAsked)).values())
-        self._requests = Counterparts(requests, "model", "instrument", "trigger")
+        self._requests = Counterparts(requests, "model", "instrument", "trigger", "is_second_round")
         self._verdicts = {each.request_id: each for each in reversed(session.entries) if isinstance(each, Verdict)}
         self._searches = Counterparts(session.derived(PassagesRequested), "key")
         self._found = {each.cause: each for each in reversed(session.entries) if isinstance(each, PassagesRetrieved)}

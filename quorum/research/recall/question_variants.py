@@ -12,6 +12,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents.consensus.briefing import prompt_of
 from quorum.agents.consensus.prompt import digest_of, instruction_of
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.mask import as_shown, relabeled
@@ -29,12 +30,14 @@ from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
+from quorum.schemas.voter_inputs import INPUTS
 
 Arm = Literal["recorded", "masked", "dated", "misdated"]
 MIN_CASES = 30
 """With fewer cases, a bootstrap interval is too narrow."""
 REPEATS = 3
 """Number of times that a closed-book question is asked."""
+_OR_SKIP = "or give the date as models.NAME.cutoff"
 CLOSED_BOOK = """\
 Answer from memory; no market data follows. Answer BUY if you remember that the price rose, SELL if you remember that \
 it fell, and HOLD if you do not know. Do not guess.
@@ -93,16 +96,19 @@ class History:
 def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]) -> History:
     """Replay a book without trading and return its unmasked questions. Raises BookError if they depend on trades."""
     if book.has_tools:
-        raise BookError(f"book {book.name}: tools cannot be masked; set `tools: []` on its voters for this test")
+        raise BookError(
+            f"book {book.name}: tools cannot be masked; set `tools: []` on its voters for this test, {_OR_SKIP}"
+        )
     if book.questions_depend_on_trades:
         raise BookError(
             f"book {book.name}: with rag.show_to_models, or the slots account and votes, a question depends on earlier"
-            " answers, so its versions cannot be compared; turn that off for this test"
+            f" answers, so its versions cannot be compared; turn that off for this test, {_OR_SKIP}"
         )
     reader = max(book.asked, key=lambda name: book.models[name].is_outside)  # so that questions have all their parts
     asks = replace(
         book,
         analysts=replace(book.analysts, models=(reader,), screen="", mask=False),
+        models=book.models | {reader: replace(book.models[reader], role="", inputs=INPUTS)},
         consensus=ConsensusSettings(agree=1),
         rollout=RolloutSettings(),
         strategy=replace(book.strategy, rule="ema_cross" if book.strategy.rule == "ema_cross" else "none", settings={}),
@@ -175,24 +181,20 @@ class Plan(NamedTuple):
 
 
 def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: Design) -> Plan:
-    """Plan a model's test without the moves that span its cut-off. Raises BookError if too few precede it."""
+    """Plan a model's test without the moves that span its cut-off. A side with too few has no cases."""
     moves, days = history.moves(design.horizon_min * NS_PER_MIN), history.days()
+    if not book.models[model].reads_prompt or book.models[model].kind == "python":
+        days = []  # a closed-book question has only words
     masking = instruction_of(replace(book, analysts=replace(book.analysts, mask=True)))
 
     def period(start: float, end: float) -> Period:
         pool, dates = ([each for each in all_ if start <= each.at and each.until <= end] for all_ in (moves, days))
         return Period(
-            [_case(model, masking, pool[k], _decoy(pool, k)) for k in _chosen(pool, design.questions)],
+            [_case(book, model, masking, pool[k], _decoy(pool, k)) for k in _chosen(pool, design.questions)],
             [_day(model, dates[k], book.analysts.sample) for k in _chosen(dates, design.days)],
         )
 
-    before = period(0, cutoff_ns)
-    if not before.cases:
-        raise BookError(
-            f"model {model!r}: fewer than {MIN_CASES} questions have their outcome before its cut-off,"
-            f" {utc(cutoff_ns)}; use older data or a shorter horizon"
-        )
-    return Plan(model, cutoff_ns, before, period(cutoff_ns, float("inf")))
+    return Plan(model, cutoff_ns, period(0, cutoff_ns), period(cutoff_ns, float("inf")))
 
 
 def utc(at: int) -> str:
@@ -213,11 +215,11 @@ def _decoy(pool: Sequence[Move], k: int) -> Move:
     return second if first.request.instrument == pool[k].request.instrument else first
 
 
-def _case(model: str, masking: InstructionPart, move: Move, decoy: Move) -> Case:
-    masked = replace(move.request, prompt=(masking, *move.request.prompt[1:]))
+def _case(book: Book, model: str, masking: InstructionPart, move: Move, decoy: Move) -> Case:
+    masked = replace(move.request, prompt=prompt_of(book, model, (masking, *move.request.prompt[1:])))
     shown = as_shown(masked)
     arms: dict[Arm, VerdictRequested] = {
-        "recorded": move.request,
+        "recorded": replace(move.request, prompt=prompt_of(book, model, move.request.prompt)),
         "masked": masked,
         "dated": _dated(shown, move),
         "misdated": _dated(shown, decoy),

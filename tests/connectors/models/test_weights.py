@@ -21,9 +21,9 @@ from tests.connectors.models.servers import VOTE, WIRES, Wire, serving
 AAPL, MSFT = "AAPL/USD@x", "MSFT/USD@x"
 
 
-def asked(text: str = "Rates fall.", *, mask: bool = False) -> VerdictRequested:
+def asked(text: str = "Rates fall.", *, mask: bool = False, close: float = 213.0) -> VerdictRequested:
     instruction, price, news = question().prompt
-    first = replace(price, instrument=AAPL, close=213.0, rsi=11.0)
+    first = replace(price, instrument=AAPL, close=close, rsi=11.0)
     second, news = replace(price, instrument=MSFT, close=427.0, shortable=True), replace(news, text=text)
     return question(instrument=PORTFOLIO, prompt=(replace(instruction, mask=mask), first, news, second, news))
 
@@ -69,7 +69,7 @@ def test_an_invalid_or_planted_answer_is_no_vote(text: str) -> None:
 def test_a_mask_hides_names_levels_and_order_and_weights_find_their_way_back() -> None:
     symbols = set()
     for n in range(8):
-        request = replace(asked("AAPL and Microsoft rise in 2024.", mask=True), prompt_sha256=str(n))
+        request = asked("AAPL and Microsoft rise in 2024.", mask=True, close=213 + n / 10)
         prompt = render(request)
         assert not re.search("AAPL|MSFT|Microsoft|213|427|2024", repr(prompt))
         [apple] = re.findall(r"# (\w+), weight from 0", prompt.user)

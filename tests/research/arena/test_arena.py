@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator, Sequence
 from decimal import Decimal
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -14,11 +16,17 @@ import yaml
 
 from benchmarks.arena import closes_of, write_book
 from benchmarks.stubmodel import answer_to, stub_model
+from quorum.reports.explain.causes import chain_of
 from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.timeline.run_loader import read_timeline
 from quorum.research.arena.contest import Contest
 from quorum.research.arena.entrants import Entries, field_of
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.book.model_option import model_named
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
 
@@ -192,3 +200,105 @@ def test_a_consensus_with_its_own_questions_is_paid_for_only_if_it_can_be_ranked
         alone = json.loads(quorum("arena", "b.yaml", *args, unused, "--estimate", "--json").out)[0]["questions"]
         arena(*args, *voters(other=other), code=code)
     assert (stub.calls == alone) == bool(code)
+
+
+def seer(prompt: str, until: int = 99) -> str:
+    """Answer as a model that recognizes a day by its last price, and knows the next close up to a day."""
+    price = re.search(r"Last price: ([\d.]+)", prompt)
+    k = CLOSES.index(float(price[1])) if price and float(price[1]) in CLOSES else until
+    if k >= until:
+        return answer_to(prompt)
+    return json.dumps({"action": "BUY" if CLOSES[k + 1] > CLOSES[k] else "SELL", "confidence": 1, "reasoning": "Seen."})
+
+
+def enter(url: str, *, second_round: bool = False, **voters: dict[str, Any]) -> None:
+    """Replace the book's voters with served models."""
+    served = model_named(f"openai:gpt-4o-mini@{url}", Path())[1]
+    settings = yaml.safe_load(Path("b.yaml").read_text()) | {
+        "models": {name: served | each for name, each in voters.items()},
+        "analysts": {"models": list(voters)},
+        "consensus": {"agree": len(voters) // 2 + 1, "second_round": second_round},
+    }
+    Path("b.yaml").write_text(yaml.safe_dump(settings))
+
+
+@pytest.mark.slow
+def test_skill_rests_only_on_the_days_after_a_known_cutoff() -> None:
+    with stub_model() as stub:
+        stub.answer = lambda prompt: seer(prompt, until=78)
+        enter(stub.url, m={})
+        for option, finding, days in (
+            ("--samples=1", "could be memory", 99),
+            ("--cutoff=m=2017-01-01", "skill", 99),
+            ("--set=models.m.cutoff=2017-09-30", "too few days", 21),
+            ("--set=models.m.cutoff=2030-01-01", "too few days", 0),
+        ):
+            board, rows = arena("--samples=1", "--budget-usd=1", option)
+            assert (rows["m"]["finding"], rows["m"]["judged_days"]) == (finding, days)
+            assert ("more than" in board["conclusion"]) == (finding == "skill")
+
+
+@pytest.mark.slow
+def test_a_python_voter_that_sees_through_the_mask_is_tested_and_has_no_skill() -> None:
+    moves = np.round(np.divide(CLOSES[1:], CLOSES[:-1]) - 1, 9).tolist()
+    known = f"{dict(pairwise(moves[:78]))}.get(round(q.price.return_since_ask, 9), 1) > 0"
+    Path("m.py").write_text(
+        f"def vote(q): return dict(action='BUY' if {known} else 'SELL', confidence=1, reasoning='')"
+    )
+    board, rows = arena(
+        "--samples=1", "--model=m.py", "--cutoff=m=2017-09-30", "--questions=30", "--set=strategy.bias_ttl_min=1440"
+    )
+    assert board["memory"][0]["finding"]["before"]["arms"]["masked"]["low"] > 0
+    assert [rows[name]["finding"] for name in ("m", "consensus")] == ["too few days"] * 2
+
+
+def persuaded(prompt: str) -> str:
+    """Answer as the seer, or as a bull that follows it once it has read its reasons."""
+    if "Your role: Seer" in prompt or "Seen." in prompt:
+        return seer(prompt)
+    return json.dumps({"action": "BUY", "confidence": 1, "reasoning": "It always rises."})
+
+
+@pytest.mark.slow
+def test_a_second_round_is_priced_paid_for_once_and_weighed_against_its_cost() -> None:
+    args = "--samples=1", "--budget-usd=1", "--to=2017-09-10"
+    with stub_model() as stub:
+        stub.answer = persuaded
+        enter(stub.url, second_round=True, seer={"role": "Seer", "inputs": ["chart"]}, bull={})
+        costs = json.loads(quorum("arena", "b.yaml", *args, "--estimate", "--json").out)
+        board, rows = arena(*args)
+        assert board["second_round"]["sentence"] in " ".join(quorum("arena", "b.yaml", *args).out.split())
+    asked = costs[0]["questions"]
+    falls = sum("SELL" in seer(f"Last price: {close}") for close in CLOSES[1 : asked + 1])
+    assert ([each["questions"] for each in costs], stub.calls) == ([asked] * 3, 2 * asked + falls)
+    (pair,), second = board["likeness"], board["second_round"]
+    assert (pair["same_pct"], pair["kappa"]) == (pytest.approx(100 - 100 * falls / asked), 0)
+    assert (second["changed_votes"], second["has_earned_cost"]) == (falls, True)
+    extra = float(board["spent_usd"]) - float(rows["consensus"]["cost_usd"])
+    assert float(second["cost_usd"]) == pytest.approx(extra, abs=2e-6)
+    assert second["sentence"] in Path("runs/b-arena/arena.html").read_text()
+
+
+@pytest.mark.slow
+def test_a_replay_with_a_second_round_resumes_repeats_passes_its_audit_and_is_explained() -> None:
+    args = "b.yaml", "--cassette=c", "--to=2017-08-05"
+    with stub_model() as stub:
+        stub.answer = persuaded
+        enter(stub.url, second_round=True, seer={"role": "Seer"}, bull={})
+        assert "over budget" in quorum("models", "record", *args, "--set=budget.per_run_usd=0.005").err
+        assert 0 < 0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens <= 5_000
+        assert quorum("models", "record", *args).code == 0
+    assert quorum("replay", *args, "--out=run").code == quorum("audit", "run").code == 0
+    run = RunDir(Path("run"))
+    verdicts = list(run.events(JOURNAL, VerdictGiven))
+    assert len(verdicts) == stub.calls
+    second = next(each for each in verdicts if each.is_second_round)
+    first = next(each for each in verdicts if each.question == second.question)
+    sale = next(x for x in run.events("orders", OrderRequested) if (x.side, x.role) == ("sell", "entry"))
+    for event, words in (first, "asked again"), (second, "Another voter:"), (sale, "first answer of bull"):
+        why = quorum("why", event.id, "--run=run", *["--cassette=c"] * (event is not sale))
+        assert (why.code, words in why.out, "IS NOT" in why.out) == (0, True, False), why
+    chain = chain_of(read_timeline(run.root), sale)
+    assert sorted((x.models, "second round" in x.user) for x in chain.prompts) == [
+        ([name], is_second) for name in ("bull", "seer") for is_second in (False, True)
+    ]

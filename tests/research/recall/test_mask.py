@@ -133,7 +133,9 @@ def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit
             strategy=replace(plain.strategy, stop_atr=None),
         )
         replay(rules, tmp_path, "first")
-    assert not re.search(r"BTC|(?<![\d.])80\d\d", "".join(re.findall(r"Instrument: .*?Recent", "".join(seen))) or "BTC")
+    assert not re.search(
+        r"BTC|(?<![\d.])80\d\d", "".join(re.findall(r"Instrument: .*?News and", "".join(seen))) or "BTC"
+    )
     run = RunDir(tmp_path / "first")
     closes = {each.id: close_of(each) for each in requests_of(run.events("verdict-requests", QuestionAsked)).values()}
     verdicts = list(run.events("journal", VerdictGiven))

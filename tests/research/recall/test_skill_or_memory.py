@@ -189,6 +189,6 @@ def test_bad_input_is_refused_before_any_call(tmp_path: Path, stub: StubModel) -
     args = command(tmp_path, stub)
     assert "MODEL=DATE" in refusal(*args, "--cutoff", CUTOFF)
     assert "not a date" in refusal(*args, "--cutoff", "one=soon")
-    assert "older data" in refusal(*args, "--cutoff", "one=2001-01-01")
+    assert "memory is not tested" in quorum(*args, "--cutoff", "one=2001-01-01", "--estimate").err
     assert "show_to_models" in refusal(*command(tmp_path, stub, rag={"show_to_models": True}), f"--cutoff=one={CUTOFF}")
     assert not stub.calls

@@ -66,13 +66,14 @@ function inReadingOrder(causes) {
 }
 
 function step({ event, sentence, depth }, prompts) {
-  const prompt = event.type === "QuestionAsked" && prompts.find((each) => each.question === event.question);
+  const own = prompts.filter((each) => each.asked === event.id);
+  const title = ({ models }) => (own.length > 1 ? `Prompt for ${models.join(", ")}` : "Prompt as a language model reads it");
   const headline = HEADLINES[event.type]?.(event) ?? prose(sentence);
   return h("li.group",
     h("div.bar", h("h3", depth ? whyLink(event, kind(event)) : kind(event)), caption(time(event.observed_at))),
     headline && h("p.sentence", headline),
     evidence(event),
-    prompt && folded("Prompt as a language model reads it", h("pre", prompt.system), h("pre", prompt.user)),
+    ...own.map((prompt) => folded(title(prompt), h("pre", prompt.system), h("pre", prompt.user))),
     depth === 0 && folded("All fields", h("pre", JSON.stringify(event, readableTimes, 2))),
   );
 }

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.calendar import calendars, clocks
+from quorum.agents.common.frame import BAR, Frame
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.own.short_prompt import VOTES, short_prompt, shown
 from quorum.research.learning.data.examples import Example, Kind
@@ -22,6 +25,7 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
     requests_of,
 )
+from quorum.schemas.zones import DAY_S
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 
@@ -37,27 +41,47 @@ def _book_of(run: RunDir) -> Book:
     return book
 
 
-def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Example | None]:
+def opening_gaps(frames: Iterable[Frame]) -> dict[str, float]:
+    """Return the next open as a multiple of each bar's close, by the bar's id."""
+    gaps, last = {}, dict[int, tuple[str, float]]()
+    for frame in frames:
+        for row in np.flatnonzero(frame.kind == BAR).tolist():
+            if before := last.get(index := frame.instrument.item(row)):
+                gaps[before[0]] = frame.values.item(row, 0) / before[1]
+            last[index] = frame.id(row), frame.values.item(row, 3)
+    return gaps
+
+
+def outcome_examples(
+    run: RunDir, source: str, horizon_ns: int, frames: Iterable[Frame] = ()
+) -> Iterator[Example | None]:
     """Yield each question with the action that would have paid after costs, or None if its outcome is unknown.
 
-    The later price is that of the first question after the horizon, so both prices cite a market event.
+    The later price is that of the first question after the horizon, so both prices cite a market event. The
+    horizon counts in trading time, so Friday's question has an outcome too. A daily question before the open has read
+    the night's news, so its outcome begins at that open, which the run's market data in `frames` must have.
     """
     book = _book_of(run)
-    questions = {each.question: each.requests()[0] for each in run.events("verdict-requests", QuestionAsked)}
-    for instrument in book.instruments:
+    firsts = (each for each in run.events("verdict-requests", QuestionAsked) if not each.is_second_round)
+    questions = {each.question: replace(each, briefs=()).requests()[0] for each in firsts}
+    clock_of, is_daily = clocks(book), book.features.bar_s >= DAY_S
+    gaps = opening_gaps(frames) if is_daily else {}
+    for instrument, calendar in zip(book.instruments, calendars(book), strict=True):
+        clock = clock_of[instrument.id]
         asked = [request for request in questions.values() if request.instrument == instrument.id]
         times = [request.observed_at for request in asked]
         for request in asked:
-            due = request.observed_at + horizon_ns
+            due = clock.after(request.observed_at, horizon_ns)
             later = bisect_left(times, due)
-            if later == len(asked) or times[later] > due + LATE_SHARE * horizon_ns:
+            if later == len(asked) or clock.age(due, times[later]) > LATE_SHARE * horizon_ns:
                 yield None
                 continue
             before, after = _price(request), _price(asked[later])
-            if after.observed_at <= request.observed_at:
+            gap = gaps.get(before.cites) if is_daily and calendar else 1.0
+            if gap is None or after.observed_at <= request.observed_at:
                 yield None
                 continue
-            return_pct = 100 * (after.close / before.close - 1)
+            return_pct = 100 * (after.close / (before.close * gap) - 1)
             cost_pct = round_trip_bps(book, instrument, before.close) / 100
             action: Action = "HOLD" if abs(return_pct) <= cost_pct else "BUY" if return_pct > 0 else "SELL"
             example = _example("outcome", request, action, source, (before.cites, after.cites), times[later])
@@ -73,6 +97,7 @@ def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example
     for verdict in run.events(JOURNAL, VerdictGiven):
         if (
             verdict.model == teacher
+            and not verdict.is_second_round
             and verdict.request_id in requests
             and (verdict.confidence or verdict.action != "HOLD")
         ):

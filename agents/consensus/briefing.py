@@ -1,0 +1,33 @@
+"""Decides what each voter gets of a question: its role, its inputs, and whose opinions it hears."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from quorum.agents.consensus.prompt import digest_of
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.verdicts import Brief, OpinionPart, PromptPart, QuestionAsked
+from quorum.schemas.voter_inputs import INPUTS
+
+
+def briefed(book: Book, draft: QuestionAsked) -> QuestionAsked:
+    """Return a question with a brief for each of its models that does not get it as it is."""
+    briefs = tuple([brief for model in draft.models if (brief := _brief(book, model, draft.prompt))])
+    return replace(draft, briefs=briefs)
+
+
+def prompt_of(book: Book, model: str, prompt: Sequence[PromptPart]) -> tuple[PromptPart, ...]:
+    """Return what a model gets of a prompt."""
+    brief = _brief(book, model, prompt)
+    return brief.applied_to(prompt) if brief else tuple(prompt)
+
+
+def _brief(book: Book, model: str, prompt: Sequence[PromptPart]) -> Brief | None:
+    """Return how a prompt changes for a model, or None if it does not."""
+    settings = book.models[model]
+    if not settings.role and settings.inputs == INPUTS and type(prompt[-1]) is not OpinionPart:
+        return None
+    brief = Brief(model=model, role=settings.role, inputs=tuple([each for each in INPUTS if each in settings.inputs]))
+    return replace(brief, prompt_sha256=digest_of(brief.applied_to(prompt)))

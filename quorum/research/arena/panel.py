@@ -1,0 +1,55 @@
+"""What an arena says about the voters together: how alike they are, and what their second round was worth."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import combinations
+
+import numpy as np
+
+from quorum.display.formats import number
+from quorum.reports.measures.sweep_outcomes import Outcome
+from quorum.reports.pages.arena import Likeness, SecondRound
+from quorum.research.arena import significance
+from quorum.research.arena.standings import Results
+from quorum.research.luck.verdict import LEVEL
+from quorum.schemas.book.book import Book
+from quorum.schemas.currencies import money_of
+from quorum.schemas.events.verdicts import NOTHING
+
+
+def likenesses(results: Results, voters: Sequence[str]) -> Iterator[Likeness]:
+    """Compare each pair of ranked voters on the questions that both have answered. A weight counts by its sign."""
+    for one, other in combinations([name for name in voters if name in results], 2):
+        samples = [(x.votes.stakes, y.votes.stakes) for x, y in zip(results[one], results[other], strict=True)]
+        sides = np.sign([(x[key], y[key]) for x, y in samples for key in x if key in y])
+        if len(sides):
+            same = float(np.mean(sides[:, 0] == sides[:, 1]))
+            chance = float(sum(np.mean(sides == side, axis=0).prod() for side in (-1, 0, 1)))
+            kappa = round((same - chance) / (1 - chance), 4) if chance < 1 else None
+            yield Likeness((one, other), len(sides), round(100 * same, 4), round(100 * chance, 4), kappa)
+
+
+def second_round_of(book: Book, once: Sequence[Outcome], twice: Sequence[Outcome]) -> SecondRound:
+    """Compare the samples of a consensus without and with the second round, day by day and after its bill."""
+    pairs = list(zip(once, twice, strict=True))
+    stakes = [(x.votes.stakes, y.votes.stakes) for x, y in pairs]
+    changed = sum(x.get(key, 0) != y.get(key, 0) for x, y in stakes for key in x | y) / len(pairs)
+    cost = round(sum((y.votes.cost_usd - x.votes.cost_usd for x, y in pairs), NOTHING) / len(pairs), 6)
+    gain = sum(y.end_equity - x.end_equity for x, y in pairs) / len(pairs)
+    daily = np.mean([np.subtract(y.returns, x.returns) for x, y in pairs], axis=0)
+    net, has_paid = daily - float(cost / book.cash) / len(daily), gain > float(cost)
+    chance = min(1.0, 2 * significance.chance_of(net if has_paid else -net))
+    if not changed:
+        has_earned, verdict = False, "It did not earn its cost."
+    elif cost and money_of(book.currency) != "USD":
+        has_earned, verdict = None, "These are two currencies, so compare them yourself."
+    else:
+        has_earned = has_paid if chance <= LEVEL else None
+        doubt = "but that could be luck" if has_earned is None else "by more than chance"
+        verdict = f"It earned {'more' if has_paid else 'less'} than it cost, {doubt}."
+    sentence = (
+        f"The second round changed {number(changed, 1).removesuffix('.0')} of the votes, and the profit by"
+        f" {gain:+z,.2f} {book.currency}, for ${cost:,.4f} in model calls. {verdict}"
+    )
+    return SecondRound(changed, round(gain, 2), cost, has_earned, sentence)

@@ -1,0 +1,63 @@
+"""The three inputs that a voter can have, and which slots, parts and tools belong to each.
+
+Whatever is not listed here counts as news. So a new kind of text cannot reach a voter without news by an oversight.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection
+from functools import lru_cache
+from typing import Literal, get_args
+
+from quorum.schemas.prompts import QUESTION, SEPARATOR, SLOT, parts_of, slot_of
+
+Input = Literal["news", "fundamentals", "chart"]
+INPUTS: tuple[Input, ...] = get_args(Input)
+_FOR_ALL = frozenset(
+    "instrument name time cites observed_at close return_since_ask shortable horizon costs account votes".split()
+)
+_CHART = frozenset(
+    "candles indicator indicators market returns rule similar_longs similar_shorts"
+    " ema_fast ema_slow rsi atr volatility drawdown bars".split()
+)
+_FUNDAMENTALS = frozenset({"fundamentals", "figure"})
+
+
+def input_of(name: str) -> Input | None:
+    """Return the input that a slot, a tool, a part's tag or a field of `PricePart` needs; None if it needs none."""
+    if "(" in name:
+        return "fundamentals" if re.search(r"\bseries *\(", name) else "chart"
+    if name in _FOR_ALL:
+        return None
+    return "chart" if name in _CHART else "fundamentals" if name in _FUNDAMENTALS else "news"
+
+
+def is_given(name: str, inputs: Collection[Input]) -> bool:
+    """Return whether a voter with these inputs may see something; see `input_of`."""
+    return input_of(name) in (None, *inputs)
+
+
+@lru_cache(128)
+def prompt_for(text: str, role: str, inputs: tuple[Input, ...]) -> str:
+    """Return a prompt's text with a voter's role, and without the slots that its inputs do not cover.
+
+    A line that has only such slots is dropped with its words.
+    """
+    instruction, question = parts_of(text)
+    paragraphs = [instruction]
+    if role:
+        paragraphs.append(f"Your role: {' '.join(role.split())}")
+    if inputs != INPUTS:
+        paragraphs.append(f"Besides the last price, you are shown only the {' and the '.join(inputs)}. Judge by that.")
+
+    def is_shown(slot: re.Match[str]) -> bool:
+        return is_given(slot_of(slot).name, inputs)
+
+    lines = [
+        SLOT.sub(lambda slot: slot[0] if is_shown(slot) else "not shown", line)
+        for line in (question or QUESTION).split("\n")
+        if not SLOT.search(line) or any(map(is_shown, SLOT.finditer(line)))
+    ]
+    question = re.sub(r"\n{3,}", "\n\n", "\n".join(lines)).strip() or "Instrument: {{instrument}}"
+    return "\n\n".join(paragraphs) + f"\n{SEPARATOR}\n{question}"

@@ -15,6 +15,7 @@ _FLOWS = {
     "net income": ("net_income", "net_income_loss"),
     "earnings per share": ("eps", "eps_diluted", "diluted_earnings_per_share"),
     "operating cash flow": ("operating_cash_flow",),
+    "capital expenditure": ("capital_expenditure",),
 }
 _SUFFIXES: dict[str, Period] = {"_quarterly": "quarter", "_annual": "year", "": "unstated"}
 _BALANCES = ("cash", "assets", "liabilities", "long_term_debt", "equity")
@@ -32,7 +33,7 @@ FIGURES: dict[str, tuple[str, Period]] = {
     for name in names
 }
 """The label and the period of each series, in the order in which they are shown."""
-FIGURES.update({name: (name.replace("_", " "), "balance") for name in _BALANCES})
+FIGURES.update({name + suffix: (name.replace("_", " "), "balance") for name in _BALANCES for suffix in _SUFFIXES})
 FIGURES.update({name: (label, "economy") for name, label in _ECONOMY.items()})
 SHORTEST_YEAR_NS, LONGEST_YEAR_NS = 358 * NS_PER_DAY, 372 * NS_PER_DAY
 """A fiscal year may have 52 or 53 weeks."""

@@ -23,7 +23,7 @@ from quorum.agents.series import bars as b
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import Reading
-from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import AccountPart, CandlesPart, FigurePart, Period, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, VerdictGiven
 from quorum.schemas.fields import as_name
 from quorum.schemas.prompts import mask_factors
@@ -184,9 +184,13 @@ def _published(desk: Desk, source: Source, holding: Holding) -> ValuePart | None
 
 
 def _figures(desk: Desk, holding: Holding) -> Iterator[FigurePart]:
-    for name, (label, period) in desk.derived(Chart).figures.items():
+    """Yield each known figure. Of several series for the same one, the most recent counts."""
+    known: dict[tuple[str, Period], list[Reading]] = {}
+    for name, figure in desk.derived(Chart).figures.items():
         if found := latest(desk, holding, name):
-            yield FigurePart(label=label, period=period, year_before=year_before(found), **_cited(found[-1]))
+            known[figure] = max(found, known.get(figure, found), key=lambda each: each[-1].about)
+    for (label, period), found in known.items():
+        yield FigurePart(label=label, period=period, year_before=year_before(found), **_cited(found[-1]))
 
 
 def _account(desk: Desk, holding: Holding, price: PricePart) -> AccountPart:

@@ -29,7 +29,7 @@ def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
     bookmark = desk.texts.bookmarks.get(holding.name) or Bookmark()
     new, old = _candidates(desk, holding, bookmark)
     chosen = _most_relevant(desk, holding, new, most)
-    left_out = bookmark.unread - sum(map(len, chosen))
+    left_out = bookmark.unread - len([text for story in chosen for text in story])
     chosen += _most_relevant(desk, holding, old, most - len(chosen))
     parts = [
         TextPart(

@@ -16,11 +16,11 @@ _SCORED_DAYS = 7
 _UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
 _WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 _PERIODS: dict[Period, str] = {
-    "quarter": "Quarter to",
-    "year": "Year to",
-    "unstated": "Period of unknown length to",
-    "balance": "Balance sheet of",
-    "economy": "Economy on",
+    "quarter": "Quarter",
+    "year": "Year",
+    "unstated": "Period of unknown length",
+    "balance": "Balance sheet",
+    "economy": "Economy",
 }
 
 
@@ -71,9 +71,11 @@ def fundamentals(parts: Sequence[FigurePart], now: int) -> Iterator[str]:
     """Yield a line for the figures of each period and publication."""
     lines: dict[str, list[str]] = {}
     for each in parts:
-        period = f"{_PERIODS[each.period]} {_date(each.about // NS_PER_DAY)}"
+        period, day = _PERIODS[each.period], each.about // NS_PER_DAY
+        if day != each.observed_at // NS_PER_DAY:  # else it is dated by its publication, and its period is unknown
+            period += f" {'on' if each.period in ('balance', 'economy') else 'to'} {_date(day)}"
         before = "" if each.year_before is None else f" ({_amount(each.year_before)})"
-        figures = lines.setdefault(f"{period}, published {age(each.observed_at, now)} ago", [])
+        figures = lines.setdefault(f"{period}, published at least {age(each.observed_at, now)} ago", [])
         figures.append(f"{each.label} {_amount(each.value)}{before}")
     if lines:
         yield "Fundamentals as reported, not adjusted for later splits (in brackets: a year earlier):"

@@ -122,7 +122,7 @@ def test_a_flood_of_news_triggers_one_question_a_minute_per_instrument() -> None
 
 
 def test_a_flood_about_one_symbol_keeps_the_texts_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.agents.ingestion.text_window.MAX_TEXTS", 3)
+    monkeypatch.setattr("quorum.agents.ingestion.text_window.MOST_TEXTS", 3)
     scene, quiet = scene_of(BTC, ETH), tweet(1, "a win", key="ETH")
     flood = [tweet(2, f"a {word}", i) for i, word in enumerate(("rally", "boom", "gain", "loss"))]
     scene.send(quiet, *flood)
@@ -224,13 +224,13 @@ def test_a_question_shows_the_newest_texts_cut_to_length() -> None:
     assert price.text_count == 3
 
 
-@pytest.mark.parametrize(("minutes", "shown"), [(4.99, 0), (5, 1)])
-def test_a_question_omits_texts_older_than_the_window(minutes: float, shown: int) -> None:
+@pytest.mark.parametrize(("minutes", "counted"), [(4.99, 0), (5, 1)])
+def test_a_new_text_beyond_the_window_is_quoted_but_has_no_tone(minutes: float, counted: int) -> None:
     scene = scene_of(text={"window_min": 10})
     scene.send(tweet(minutes, "a rally"), bar(14, 100.0))
     [request] = all_of(VerdictRequested, scene.send(clock(15)))
     price, texts = prompt_of(request)
-    assert (len(texts), price.text_count) == (shown, shown)
+    assert (len(texts), price.text_count) == (1, counted)
 
 
 def test_a_question_never_shows_a_text_that_was_not_vetted() -> None:
@@ -280,7 +280,7 @@ def test_a_custom_prompt_changes_the_question_and_its_version() -> None:
         assert isinstance(instruction, InstructionPart)
         assert (instruction.text == text) == (text is not None)
         asked_by[request.prompt_version] = (request.prompt_sha256, len(prompt_of(request)[1]))
-    assert [version.partition("#")[0] for version in asked_by] == ["mine@1", "mine@1", "v2"]
+    assert [version.partition("#")[0] for version in asked_by] == ["mine@1", "mine@1", "v3"]
     assert len({digest for digest, _ in asked_by.values()}) == 3
     assert [texts for _, texts in asked_by.values()] == [0, 0, 1]
 

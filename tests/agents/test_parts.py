@@ -165,7 +165,7 @@ def test_built_in_voters_pay_for_none_of_it() -> None:
 @pytest.mark.parametrize(
     "change", [{"venue": {"taker_bps": 3}}, {"strategy": {"bias_ttl_min": 90}}, {"strategy": {"rule": "ema_cross"}}]
 )
-@pytest.mark.parametrize(("question", "distinct"), [("{{default}}", 2), ("{{candles}}\n{{texts}}", 1)])
+@pytest.mark.parametrize(("question", "distinct"), [("{{default}}\n{{rule}}", 2), ("{{candles}}\n{{texts}}", 1)])
 def test_a_setting_makes_new_questions_only_if_it_is_shown(
     change: dict[str, Any], question: str, distinct: int
 ) -> None:

@@ -113,6 +113,7 @@ NUMBERS = {
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
         InstructionPart.sample ActionApplied.factor
+        PricePart.texts_left_out TextPart.retellings TermsPart.opens_in_min
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed JournalProcessed.working_orders SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
@@ -141,7 +142,7 @@ NUMBERS = {
         BacklogFound.until BookMoved.last_at""",
     "time or zero": """
         Target.until TargetsStated.bar_end HaltRequested.until
-        PastBar.opened_at ValuePart.about
+        PastBar.opened_at ValuePart.about TermsPart.asked_at
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
@@ -215,7 +216,7 @@ MULTILINE = {
     20_000: """
         TweetPosted.text NewsPublished.text VerdictGiven.reasoning ModelCallEnded.reply AlertRaised.text
         ProcessingFailed.error ModelCallStarted.sent ToolCalled.arguments ToolCalled.result
-        InstructionPart.text TextPart.text""",
+        InstructionPart.text TextPart.text TextPart.last_headline""",
     2_000: """
         Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
         Passage.text PassagesRequested.query PassagesRetrieved.failure
@@ -268,6 +269,7 @@ MAY_BE_EMPTY = """
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
     RecordRefused.reason InstructionPart.text TextPart.source TextPart.text TextPart.about
+    TextPart.last_headline TermsPart.name TermsPart.zone
     BookChangeRequested.reason BookChangeRequested.replaces_sha256
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
     SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256

@@ -12,7 +12,13 @@ GOOD = "Vote.\n---\n{{instrument}} {{close}}\n{{texts}}"
 
 
 def test_every_price_field_except_the_cited_event_is_a_slot() -> None:
-    assert set(SLOTS) == set(PricePart.__struct_fields__) - {"cites", "similar_longs", "similar_shorts", "shortable"}
+    assert set(SLOTS) == set(PricePart.__struct_fields__) - {
+        "cites",
+        "similar_longs",
+        "similar_shorts",
+        "shortable",
+        "texts_left_out",
+    }
 
 
 def test_a_line_of_hyphens_separates_instruction_and_question() -> None:
@@ -25,7 +31,7 @@ def test_a_slot_without_a_format_uses_the_default() -> None:
     assert [slot_of(found) for found in SLOT.finditer(text)] == [
         Slot("close", "price"),
         Slot("close", "number"),
-        Slot(TEXTS, "source,age,score"),
+        Slot(TEXTS, "source,age"),
         Slot(TEXTS, "age,source"),
     ]
 

@@ -71,8 +71,8 @@ OWN = """Judge the headlines alone.
 @pytest.mark.parametrize(
     ("name", "request_"),
     [
-        ("v2-no-text", asked(PRICE)),
-        ("v2", asked(PRICE, *TEXTS)),
+        ("v3-no-text", asked(PRICE)),
+        ("v3", asked(PRICE, *TEXTS)),
         ("own", asked(PRICE, *TEXTS, text=OWN)),
     ],
 )
@@ -83,7 +83,7 @@ def test_rendered_prompts_match_the_golden_files(name: str, request_: VerdictReq
 
 def test_the_digest_depends_on_where_system_and_user_prompt_split() -> None:
     rendered = render(asked(PRICE, *TEXTS))
-    assert sent_sha256(rendered) == "fba4e7dbc4bd3a04831929faca1f451c77dda7cd0748e25d0a2ea0ec54b780a1"
+    assert sent_sha256(rendered) == "0c035f2fca706bb77a2f6b2ace81d565c3838c230f2d7f428a0a12ff1d198068"
     parted = rendered._replace(system=rendered.system + "x", user=rendered.user[1:])
     assert len({sent_sha256(each) for each in (rendered, parted, rendered._replace(user=""))}) == 3
 
@@ -124,7 +124,7 @@ def test_texts_are_limited_individually_and_in_total() -> None:
     quotes = [line for line in user.splitlines() if line.startswith("> ")]
     assert all(len(line) <= TEXT_CHARS + len('> "" (cut)') and line.endswith(" (cut)") for line in quotes)
     assert sum(map(len, quotes)) <= ALL_TEXTS_CHARS + 2 * len(quotes)
-    assert user.endswith(f"Left out, older: {64 - len(quotes)}.")
+    assert user.endswith(f"Texts left out: {64 - len(quotes)}.")
     assert "s" * SOURCE_CHARS in user
     assert "s" * (SOURCE_CHARS + 1) not in user
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import Mapping
 from ipaddress import ip_address
 from typing import NamedTuple
+from urllib.parse import urlsplit
 
 from quorum.connectors.environment import BINDINGS, VARIABLES
 from quorum.schemas.errors import SecretError
@@ -17,10 +18,24 @@ from quorum.schemas.errors import SecretError
 AWS = "AWS"
 """Name used in a binding for the credentials that AWS's own credential chain finds."""
 ALPACA_KEYS = ("APCA_API_KEY_ID", "APCA_API_SECRET_KEY")
+MODEL_SERVICES = {
+    "anthropic": "https://api.anthropic.com",
+    "cerebras": "https://api.cerebras.ai/v1",
+    "deepseek": "https://api.deepseek.com",
+    "fireworks": "https://api.fireworks.ai/inference/v1",
+    "gemini": "https://generativelanguage.googleapis.com",
+    "groq": "https://api.groq.com/openai/v1",
+    "mistral": "https://api.mistral.ai/v1",
+    "moonshot": "https://api.moonshot.ai/v1",
+    "openai": "https://api.openai.com/v1",
+    "openrouter": "https://openrouter.ai/api/v1",
+    "together": "https://api.together.xyz/v1",
+    "xai": "https://api.x.ai/v1",
+}
+"""Addresses of the common sellers of models, by short name. The key of each is in `NAME_API_KEY`."""
 DEFAULT_VARIABLES: dict[str, tuple[str, ...]] = {
     "data.alpaca.markets": ALPACA_KEYS,
-    "api.openai.com": ("OPENAI_API_KEY",),
-    "api.anthropic.com": ("ANTHROPIC_API_KEY",),
+    **{urlsplit(url).netloc: (f"{name.upper()}_API_KEY",) for name, url in MODEL_SERVICES.items()},
     "api.x.com": ("X_BEARER_TOKEN",),
     "newsapi.org": ("NEWSAPI_KEY",),
 }

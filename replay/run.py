@@ -79,6 +79,7 @@ class Run:
             from quorum.connectors.documents import undocumented  # noqa: PLC0415 - most books have none
 
             found += undocumented(self.book)
+        found += caveats.of_web_search(self.book).values()
         found += caveats.of_text_keys(self.book, self._source)
         return [*found, *self._overruled, *caveats.of_intervals(self.book)]
 

@@ -28,7 +28,7 @@ from quorum.schemas.fields import as_name
 NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
 _OPERATIONAL = frozenset(
     "latency_ms region api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch max_concurrent"
-    " max_calls_per_min code weights".split()
+    " max_calls_per_min stream code weights".split()
 )
 """Settings of a model that do not change its answers. Of a file, `version_of` has the digest."""
 

@@ -25,7 +25,13 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError, SecretError
 
 __all__ = ["ModelClient", "close_clients", "model_clients", "own_book_clients", "provider_of"]
-PROVIDERS = {"anthropic": "anthropic:Messages", "bedrock": "bedrock:Converse", "openai": "openai:ChatCompletions"}
+PROVIDERS = {
+    "anthropic": "anthropic:Messages",
+    "bedrock": "bedrock:Converse",
+    "gemini": "gemini:GenerateContent",
+    "openai": "openai:ChatCompletions",
+    "openai-responses": "openai_responses:Responses",
+}
 """Module and class by the kind of a hosted model."""
 
 

@@ -1,7 +1,7 @@
 """The form of a model's answer, and its strict parser.
 
 An answer is one JSON object, with no unknown fields and every value within the bounds of `VerdictGiven`. An invalid
-stop, target or horizon costs only that field. Any other answer is rejected with one sentence that the model can act on.
+note, stop, target or horizon costs only that field. Any other answer is rejected with a sentence on what to correct.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ CASH, ROUNDING = "CASH", 0.02
 """Models like to list cash among the weights. It is ignored, unless it exceeds the rest by more than rounding."""
 OPTIONAL = ("size_hint", "stop_price", "target_price", "horizon_ms")
 """Fields that may be null."""
-_BLANK = {"key_factors": (), "risk_note": ""}
+_NOTES = ("key_factors", "risk_note")
 """Texts that a model may leave out or set to null."""
 _BOUNDS = ("minimum", "maximum", "maxItems")
 
@@ -194,9 +194,9 @@ def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
         fields = _of_weights(fields, symbols)
     elif fields.keys() & {"weights", "keeps"}:
         raise _unfit("weights", "this question is about one instrument")
-    answer = {name: value for name, value in fields.items() if name not in OPTIONAL}
-    opinion = _opinion_of(answer | {name: default for name, default in _BLANK.items() if fields.get(name) is None})
-    for name in OPTIONAL:
+    dispensable = (*_NOTES, *OPTIONAL)
+    opinion = _opinion_of({name: value for name, value in fields.items() if name not in dispensable})
+    for name in dispensable:
         value = fields.get(name)
         if name == "horizon_ms" and isinstance(value, float) and value.is_integer():
             value = int(value)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Mapping
 from itertools import takewhile
 from math import inf
@@ -12,10 +13,10 @@ from urllib.parse import quote
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT, answer_schema
-from quorum.connectors.models.chat import Chat, Offer
+from quorum.connectors.models.chat import Chat, Json, Offer
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import HttpProvider
-from quorum.connectors.models.http_errors import unanswered
+from quorum.connectors.models.http_errors import unanswered, unfinished
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
@@ -40,6 +41,8 @@ class _Block(msgspec.Struct, frozen=True):
     name: str = ""
     input: msgspec.Raw = msgspec.Raw(b"")
     """The exact bytes of the tool's input."""
+    streamed_input: str = ""
+    """The same from a stream, where the limit on tokens may cut it anywhere."""
 
 
 class _Message(msgspec.Struct, frozen=True):
@@ -107,6 +110,22 @@ class Messages(HttpProvider):
         own = {name: value for name, value in own.items() if value not in (None, "", [])}
         return {"max_tokens": reply_tokens, "messages": messages, "extra_body": own | self._extra | wording.fields}
 
+    def _joined(self, events: list[Json]) -> object:
+        of_type: dict[str, list[Json]] = defaultdict(list)
+        for event in events:
+            of_type[event["type"]].append(event)
+        if not of_type["message_stop"]:
+            raise unfinished()
+        blocks = {each["index"]: each["content_block"] for each in of_type["content_block_start"]}
+        for each in of_type["content_block_delta"]:
+            block = blocks[each["index"]]
+            for name, piece in (("text", "text"), ("streamed_input", "partial_json")):
+                block[name] = block.get(name, "") + each["delta"].get(piece, "")
+        start, end = of_type["message_start"][0]["message"], of_type["message_delta"][-1]
+        final = {name: count for name, count in as_dict(end.get("usage")).items() if count is not None}
+        usage = as_dict(start.get("usage")) | {"output_tokens": None} | final
+        return start | end["delta"] | {"content": list(blocks.values()), "usage": usage}
+
     def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         message = msgspec.json.decode(body, type=_Message)
         usage, self._answered_at = as_dict(message.usage), time.monotonic()
@@ -114,7 +133,7 @@ class Messages(HttpProvider):
         prompt = [tokens_of(usage, name) for name in ("input_tokens", *filter(usage.get, _CACHED_TOKENS))]
         return reply_of(
             (block.text for block in message.content if block.type == "text"),
-            [(block.name, bytes(block.input).decode()) for block in message.content if block.type == "tool_use"],
+            [(x.name, x.streamed_input or bytes(x.input).decode()) for x in message.content if x.type == "tool_use"],
             message.stop_reason,
             message.model,
             (UNKNOWN if UNKNOWN in prompt else sum(prompt), tokens_of(usage, "output_tokens")),

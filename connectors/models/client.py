@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from decimal import Decimal
 from hashlib import sha256
+from math import ceil
 from typing import Any, NamedTuple
 
 from msgspec import json
@@ -24,6 +25,7 @@ from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask import scaled_back
+from quorum.connectors.models.pause import Pause
 from quorum.connectors.models.prices import Price, price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import (
@@ -131,7 +133,7 @@ class ModelClient:
         self._price, self._batch_price = price_of(settings), price_of(settings, in_batch=True)
         self.parameters = parameters_sha256(settings)
         self._calls: Calls[Reply] = Calls()
-        self._room = _Room(settings)
+        self._room, self._pause = _Room(settings), Pause(WAIT_S)
         self._surcharge_usd: dict[int, Decimal] = {}
         """Most that one call was charged above its price, by day. Later calls of that day reserve it too."""
 
@@ -148,6 +150,8 @@ class ModelClient:
         for attempt in range(1, MAX_LESSONS + 3):
             if until - time.monotonic() < MIN_CALL_S:
                 return self._answer(calls, "timeout", "no time is left for a call")
+            if held := self._wait_out_pause(until):  # the provider's failure, which a live circuit must count
+                return replace(self._answer(calls), said=failure_of(held), was_asked=True)
             try:
                 call = self._call(request, rendered, correction, attempt, until, step)
             except OverBudgetError as error:
@@ -161,6 +165,21 @@ class ModelClient:
                 break
             correction, is_retry = call.result.detail if call.result.outcome == "unparsable" else "", True
         return self._answer(calls)
+
+    @property
+    def pause_s(self) -> float:
+        """Seconds for which the provider still wants no calls."""
+        return max(self._pause.until - time.monotonic(), 0.0)
+
+    def _wait_out_pause(self, until: float) -> CallError | None:
+        """Wait until the provider takes calls again. If that would take too long, return the error instead."""
+        awaited: float | None = None
+        while awaited != self._pause.until:  # another call may prolong it meanwhile
+            awaited = self._pause.until
+            if (pause_s := self.pause_s) and not _sleep(pause_s, until):
+                detail = f"{self._pause.reason}; calls wait for {ceil(pause_s):,} s"
+                return CallError("throttled", detail, FREE, may_retry=True)
+        return None
 
     def _answer(self, calls: list[Call], reason: FailReason = "unavailable", detail: str = "") -> Answer:
         """Build the answer from all calls. The last call decides; `reason` applies if there was none."""
@@ -194,6 +213,8 @@ class ModelClient:
 
     def chat(self, request: VerdictRequested, chat: Chat, step: Step, attempt: int, until: float) -> Call:
         """Continue a conversation by one call. Raises OverBudgetError before anything is sent."""
+        if held := self._wait_out_pause(until):
+            return Call(held, FREE, NOTHING)
         asked = chat.max_completion_tokens or chat.max_tokens or self._settings.max_reply_tokens or CHAT_TOKENS
         limit = min(asked, self._settings.most_reply_tokens)
         sent = "\n".join(each.text for each in chat.messages)
@@ -270,6 +291,7 @@ class ModelClient:
             result = error
         except Exception as error:  # noqa: BLE001 - the message may quote a header or an address with a secret
             return CallError("unavailable", f"the call failed by a {type(error).__name__}")
+        self._pause.learn(result if isinstance(result, CallError) else None, time.monotonic())
         reply = result.reply if isinstance(result, CallError) else result
         if self._settings.endpoint and _is_cut(sent, reply):
             detail = f"the server read only {reply.prompt_tokens:,} tokens of the question; give it a larger context"
@@ -329,11 +351,14 @@ def _digest(text: str) -> str:
 
 
 def _wait_for_retry(error: CallError, until: float) -> bool:
-    """Wait until a retry is allowed. Returns False, without waiting, if there is no time for one."""
-    if error.outcome == "unparsable" or error.is_cut_off:
-        return True
-    wait_s = error.retry_after_s or WAIT_S
-    if until - time.monotonic() - wait_s < MIN_CALL_S:
+    """Let a failure pass that pauses no other call. Returns False, without waiting, if there is no time for a retry."""
+    is_paused = error.outcome == "throttled" or error.retry_after_s > 0
+    return is_paused or error.outcome == "unparsable" or error.is_cut_off or _sleep(WAIT_S, until)
+
+
+def _sleep(wait_s: float, until: float) -> bool:
+    """Sleep, unless that takes over half of the time left: a call that then times out costs its worst case."""
+    if until - time.monotonic() - wait_s < max(wait_s, MIN_CALL_S):
         return False
     time.sleep(wait_s)
     return True

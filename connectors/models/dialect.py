@@ -13,11 +13,17 @@ from logging import getLogger
 from typing import Any, NamedTuple
 
 from quorum.connectors.models.provider import CallError
+from quorum.schemas.book.book import ModelSettings
 
 MAX_LESSONS = 8
 """Maximum number of refusals that one question may take to find a wording."""
 _JSON_MODE = {"type": "json_object"}
-DISPENSABLE = {"temperature": "temperature", "seed": "seed", "reasoning_effort": "reasoning.?effort|support thinking"}
+DISPENSABLE = {
+    "temperature": "temperature",
+    "seed": "seed",
+    "reasoning_effort": "reasoning.?effort|support thinking|thinking.?level|only works in thinking",
+    "stream_options": "stream_options",
+}
 """Settings that a model can do without, and how a refusal names each."""
 _UNSUPPORTED = re.compile(
     r"unsupported|not supported|n[o']t support|unrecognized|unknown|not permitted|not allowed|deprecated|instead"
@@ -67,6 +73,12 @@ class Dialect:
                     if sent.fields.get(name) != better.fields.get(name):
                         log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
             raise
+
+
+def chosen_fields(settings: ModelSettings) -> dict[str, Any]:
+    """Return the settings for sampling and thinking that a book states."""
+    chosen = {name: getattr(settings, name) for name in ("temperature", "seed", "reasoning_effort")}
+    return {name: value for name, value in chosen.items() if value is not None}
 
 
 def reworded(sent: Wording, complaint: str) -> Wording | None:

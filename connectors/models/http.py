@@ -1,48 +1,28 @@
 """The base of the Anthropic and OpenAI providers, whose SDKs come from one generator and fail alike.
 
-Response bodies are read as bytes, with limits on size and time, and decoded here, because the SDKs do not check their
-shape.
+Responses are decoded here, because the SDKs do not check their shape. Decision 0026 says why pydantic-ai does not.
 """
 
 from __future__ import annotations
 
-import re
-import time
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from importlib import import_module
-from types import ModuleType
 from typing import Any, ClassVar
 
 import msgspec
 
-from quorum.connectors.models.chat import Chat
+from quorum.connectors.models.chat import Chat, Json
 from quorum.connectors.models.dialect import DISPENSABLE, Dialect, Wording
-from quorum.connectors.models.http_errors import connection_lost, no_connection, refusal_in, timed_out, unreadable
+from quorum.connectors.models.http_errors import refusal_in, unreadable
 from quorum.connectors.models.keys import Address, address_of
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import MAX_BODY_BYTES, CallError, Reply, corrected, extra_body_of
+from quorum.connectors.models.provider import CallError, Reply, corrected, extra_body_of
+from quorum.connectors.models.transport import SDK_TIMEOUT_S, TimeLimit, as_call_errors, http_client, receive
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.codec import UNREADABLE
-
-CONNECT_S = 5.0
-"""Time limit for connecting, in seconds. A reachable provider accepts a connection sooner."""
-SDK_TIMEOUT_S = 600.0
-OTHERS = ""
-"""Among the results of a batch: the key of what became of the requests that have no result of their own."""
-_UNSENT = {"ConnectError", "ConnectTimeout", "PoolTimeout", "ProxyError", "UnsupportedProtocol", "LocalProtocolError"}
-_FAILURES = {"APIError", "HTTPError"}
-"""Base errors of the SDKs and of their HTTP client. Any other exception is a bug of ours."""
-_LATE = {"APITimeoutError", "TimeoutException"}
-_PLAIN_HEADER = re.compile(
-    r"host|accept|accept-encoding|connection|user-agent|content-type|content-length|anthropic-version|x-stainless-.*"
-)
-
-
-class _Envelope(msgspec.Struct, frozen=True):
-    error: Any = None
 
 
 class HttpProvider(ABC):
@@ -55,9 +35,9 @@ class HttpProvider(ABC):
         """Raises BookError or SecretError as `address_of` does. Each call has its own time limit."""
         self._sdk, address = import_module(self.name), address_of(settings)
         self._model_id, self._extra, self._secret = settings.model_id, extra_body_of(settings), address.secret
-        http_client = _http_client(self._sdk, address)
-        weakref.finalize(self, http_client.close)  # it keeps connections open
-        options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": http_client}
+        self._streams, client = settings.stream, http_client(address, self._sdk.DefaultHttpxClient)
+        weakref.finalize(self, client.close)  # it keeps connections open
+        options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": client}
         self._send = self._endpoint(address, options).with_streaming_response.create
         first = self._first_wording(settings, address)
         chosen = {name: value for name, value in first.fields.items() if name in DISPENSABLE}
@@ -85,6 +65,10 @@ class HttpProvider(ABC):
     def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         """Read a successful response. Raises CallError, or an error of decoding."""
 
+    @abstractmethod
+    def _joined(self, events: list[Json]) -> object:
+        """Return the response that a stream's events add up to. Raises CallError if they stop before its end."""
+
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError."""
         try:
@@ -105,32 +89,19 @@ class HttpProvider(ABC):
 
     def _exchange(self, request: dict[str, Any], within_s: float) -> bytes:
         """Send a request and return the body of a response that is no error. Raises CallError without the key."""
-        until = time.monotonic() + within_s
-        timeout = self._sdk.Timeout(within_s, connect=min(CONNECT_S, within_s))
-        with self._as_call_errors(within_s), self._send(model=self._model_id, timeout=timeout, **request) as response:
-            body = _read(response.iter_bytes(), until)
-        if body is None:
-            raise timed_out(within_s) if time.monotonic() >= until else unreadable()
-        if msgspec.json.decode(body, type=_Envelope).error:
-            raise refusal_in(msgspec.json.decode(body), response.status_code, response.headers, self._secret)
-        return body
+        limit, request = TimeLimit(within_s), request | ({"stream": True} if self._streams else {})
+        with self._as_call_errors(within_s), self._send(model=self._model_id, timeout=limit.timeout, **request) as sent:
+            body, events = receive(sent.http_response, limit, self._secret)
+            return body if events is None else msgspec.json.encode(self._joined(events))
 
     @contextmanager
     def _as_call_errors(self, within_s: float = SDK_TIMEOUT_S) -> Iterator[None]:
         """Turn what the SDK raises into a CallError without the key."""
-        try:
-            yield
-        except self._sdk.APIStatusError as error:
-            raise refusal_in(error.body, error.status_code, error.response.headers, self._secret) from None
-        except (*UNREADABLE, AttributeError, TypeError, ValueError):  # the SDKs validate no answer
-            raise unreadable() from None
-        except Exception as error:
-            kinds = {cls.__name__ for each in (error, error.__cause__) for cls in type(each).__mro__}
-            if not kinds & _FAILURES:
-                raise
-            if kinds & _UNSENT:
-                raise no_connection() from None
-            raise (timed_out(within_s) if kinds & _LATE else connection_lost()) from None
+        with as_call_errors(within_s):
+            try:
+                yield
+            except self._sdk.APIStatusError as error:
+                raise refusal_in(error.body, error.status_code, error.response.headers, self._secret) from None
 
     # Batches
 
@@ -138,6 +109,7 @@ class HttpProvider(ABC):
         """Return the JSON that a call would send."""
         request = self._request(rendered, self._votes.wording, reply_tokens)
         extra = request.pop("extra_body")
+        extra.pop("stream_options", None)
         return {"model": self._model_id, **request, **extra}
 
     @abstractmethod
@@ -159,31 +131,3 @@ class HttpProvider(ABC):
             return unreadable()
         except CallError as error:
             return error
-
-
-def _http_client(sdk: ModuleType, address: Address) -> Any:  # noqa: ANN401 - the SDKs' own kind
-    """Return the SDK's HTTP client for an address. It follows no redirects, so that no key reaches another host.
-
-    The SDKs read headers from the environment (an organization, a gateway's token) and send them to any address. This
-    client sends them only to the provider's own.
-    """
-    credentials = {address.key, f"Bearer {address.key}"}
-
-    def drop_environment_headers(request: Any) -> None:  # noqa: ANN401
-        for name, value in list(request.headers.items()):
-            if not _PLAIN_HEADER.fullmatch(name) and value not in credentials:
-                del request.headers[name]
-
-    hooks = {} if address.is_own else {"request": [drop_environment_headers]}
-    direct = {"http://": None} if address.secret else {}  # a key in clear text must not pass a proxy
-    return sdk.DefaultHttpxClient(follow_redirects=False, event_hooks=hooks, mounts=direct)
-
-
-def _read(chunks: Iterable[bytes], until: float) -> bytes | None:
-    """Read a body to its end. Returns None if it is too long or takes too long."""
-    body = bytearray()
-    for chunk in chunks:
-        body += chunk
-        if len(body) > MAX_BODY_BYTES or time.monotonic() >= until:
-            return None
-    return bytes(body)

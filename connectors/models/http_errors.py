@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from http import HTTPStatus as Status
 
 from quorum.connectors.models.provider import FREE, LOST, TOO_LONG, CallError, Outcome, as_dict, error_code_of, quotable
-from quorum.connectors.retry_after import retry_delay_s
+from quorum.connectors.retry_after import advised_delay_s, duration_s, retry_delay_s
 
 _COMPLAINING = (400, 422, 500)
 """Statuses with which servers refuse a field of a request. llama.cpp sends 500 if a chat template does."""
@@ -58,12 +58,14 @@ def refusal(
     may_have_run |= outcome == "refused" and error_code == "content_filter"  # Azure bills a prompt that it blocks
     quote = quotable(message, secret) if status in _QUOTED else ""
     is_about_request = status in _COMPLAINING and outcome != "refused"
+    is_passing = (is_broken or outcome == "throttled") and error_code != _NO_CREDIT
+    wait_s = retry_delay_s(headers or {}, time.time_ns()) or advised_delay_s(str(message)[:_COMPLAINT_CHARS])
     return CallError(
         outcome,
         f"{what} (HTTP {status}{f', {error_code}' if error_code else ''}){f': {quote}' if quote else ''}",
         LOST if may_have_run else FREE,
-        may_retry=not may_have_run and (is_broken or outcome == "throttled") and error_code != _NO_CREDIT,
-        retry_after_s=retry_delay_s(headers or {}, time.time_ns()),
+        may_retry=is_passing and not may_have_run,
+        retry_after_s=wait_s if is_passing else 0.0,
         complaint=message[:_COMPLAINT_CHARS].lower() if isinstance(message, str) and is_about_request else "",
     )
 
@@ -83,7 +85,18 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
         named = [str(fields.get(name)) for name in ("code", "status", "status_code")]
         implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502
         status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
-    return refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
+    refused = refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
+    if refused.may_retry and isinstance(details := fields.get("details"), list):  # Google's RetryInfo
+        delays_s = (duration_s(str(as_dict(each).get("retryDelay"))) for each in details)
+        refused.retry_after_s = max([refused.retry_after_s, *delays_s])
+    return refused
+
+
+def broken_off(error: CallError) -> CallError:
+    """Return an error as one that came after the model had begun. Whatever its code, the call is not free."""
+    if error.outcome == "unparsable":
+        return error
+    return CallError(error.outcome, error.detail, LOST, retry_after_s=error.retry_after_s)
 
 
 def unanswered(error: object, secret: str) -> CallError:
@@ -121,6 +134,11 @@ def timed_out(within_s: float) -> CallError:
 def connection_lost() -> CallError:
     """Return the error of a connection that broke after the question was sent. The model may have run."""
     return CallError("unavailable", "the connection broke before the answer was whole")
+
+
+def unfinished() -> CallError:
+    """Return the error of a response that does not say that the model has finished. The model may have run."""
+    return CallError("unavailable", "the service ended the answer before it was whole")
 
 
 def unreadable() -> CallError:

@@ -7,13 +7,12 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.keys import key_for, origin_of
+from quorum.connectors.keys import MODEL_SERVICES, key_for, origin_of
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import BookError
 
 NO_KEY = "none"
 """Sent to addresses that need no key, because the SDKs require one."""
-_PROVIDER_URLS = {"openai": "https://api.openai.com/v1", "anthropic": "https://api.anthropic.com"}
 _VERSIONED = re.compile(r"(.+)\?api-version=([0-9]{4}-[0-9]{2}-[0-9]{2}(?:-preview)?|preview|latest|v1)")
 
 
@@ -39,8 +38,9 @@ def address_of(settings: ModelSettings, environment: Mapping[str, str] = VARIABL
     Raises BookError if the address could contain a secret, and SecretError if it is malformed or the key is missing or
     bound to another host.
     """
-    provider_url = _PROVIDER_URLS[settings.kind]
-    versioned = _VERSIONED.fullmatch(settings.endpoint) if settings.kind == "openai" else None
+    service = settings.kind.removesuffix("-responses")
+    provider_url = MODEL_SERVICES[service]
+    versioned = _VERSIONED.fullmatch(settings.endpoint) if service == "openai" else None
     endpoint, api_version = versioned.groups() if versioned else (settings.endpoint, "")
     url = checked_address(endpoint).removesuffix("/chat/completions") or provider_url
     key = key_for(url, settings.api_key_env, environment)

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.answer_extraction import is_only_json
 from quorum.connectors.models.answers import FORM, TOOL, grammar_schema, strict_schema
-from quorum.connectors.models.chat import Chat
-from quorum.connectors.models.dialect import Wording
-from quorum.connectors.models.http import OTHERS, HttpProvider
-from quorum.connectors.models.http_errors import refusal_in, unanswered, unreadable
+from quorum.connectors.models.chat import Chat, Json
+from quorum.connectors.models.dialect import Wording, chosen_fields
+from quorum.connectors.models.http import HttpProvider
+from quorum.connectors.models.http_errors import broken_off, refusal_in, unanswered, unfinished, unreadable
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import UNKNOWN, CallError, Reply, as_dict, reply_of, tokens_of
+from quorum.connectors.models.provider import OTHERS, UNKNOWN, CallError, Reply, as_dict, reply_of, tokens_of
 from quorum.schemas.book.book import ModelSettings
 
 _PATH = "/v1/chat/completions"
@@ -110,8 +110,7 @@ class ChatCompletions(HttpProvider):
         return self._client.chat.completions
 
     def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
-        chosen = {name: getattr(settings, name) for name in ("temperature", "seed", "reasoning_effort")}
-        fields = {name: value for name, value in chosen.items() if value is not None}
+        fields = chosen_fields(settings) | ({"stream_options": {"include_usage": True}} if settings.stream else {})
         strict, bounded = _format_of(strict_schema()), _format_of(grammar_schema())
         if address.is_own:  # many other servers ignore this name for the limit
             return Wording(fields | {"response_format": strict}, limit="max_completion_tokens")
@@ -138,6 +137,22 @@ class ChatCompletions(HttpProvider):
             for call in message.get("tool_calls", ()) if wording.thinking_field == "thought_signature" else ():
                 call["extra_content"] = {"google": {"thought_signature": "skip_thought_signature_validator"}}
         return {"messages": [], "extra_body": own | wording.fields | self._extra | {wording.limit: reply_tokens}}
+
+    def _joined(self, events: list[Json]) -> object:
+        deltas: list[Json] = []
+        stop, model, usage = "", "", Json()
+        for event in events:
+            for choice in event.get("choices") or ():
+                deltas.append(choice.get("delta") or {})
+                stop = choice.get("finish_reason") or stop
+                if choice.get("error") or stop in _BROKEN_OFF:
+                    raise broken_off(refusal_in(choice.get("error"), HTTPStatus.OK, secret=self._secret))
+            model = event.get("model") or model
+            if stop:  # earlier counts are only those so far
+                usage = event.get("usage") or as_dict(event.get("x_groq")).get("usage") or usage
+        if not stop:
+            raise unfinished()
+        return {"model": model, "usage": usage, "choices": [{"message": _message_of(deltas), "finish_reason": stop}]}
 
     def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         completion = msgspec.json.decode(body, type=_Completion)
@@ -202,6 +217,21 @@ class ChatCompletions(HttpProvider):
         if line.response.status_code != HTTPStatus.OK:
             return refusal_in(msgspec.json.decode(line.response.body), line.response.status_code, secret=self._secret)
         return self._reply_or_error(bytes(line.response.body))
+
+
+def _message_of(deltas: list[Json]) -> Json:
+    """Return the message that was streamed in these pieces."""
+    calls: dict[object, list[Json]] = {}
+    for call in (call for delta in deltas for call in delta.get("tool_calls") or ()):
+        calls.setdefault(call.get("index", len(calls)), []).append(call.get("function") or {})  # Gemini has no index
+    return _concatenated(deltas, "refusal", "reasoning", "reasoning_content") | {
+        "content": "".join(msgspec.convert({"content": each.get("content")}, _Message).text for each in deltas),
+        "tool_calls": [{"function": _concatenated(pieces, "name", "arguments")} for pieces in calls.values()],
+    }
+
+
+def _concatenated(pieces: list[Json], *names: str) -> Json:
+    return {name: "".join(each.get(name) or "" for each in pieces) for name in names}
 
 
 def _format_of(schema: dict[str, Any]) -> dict[str, Any]:

@@ -27,6 +27,9 @@ MARGIN_TOKENS = 4096
 """Maximum number of tokens that a provider adds to a prompt: the answer's schema, message framing and a correction."""
 _DEARER_THAN_LISTED = re.compile(r"(eu|apac|jp|au)\.(?!anthropic\.|amazon\.nova-2)")
 """Bedrock's profiles that cost more than in the United States, whose price the list gives for them."""
+_LISTED_AS = {"bedrock": "aws", "gemini": "google", "openai-responses": "openai"}
+_TERMS = {"service_tier": "service_tier", "serviceTier": "service_tier", "speed": "speed"}
+"""Fields of a request that change its price, and their names in the list."""
 ANSWER_TOKENS = 250
 THINKING_TOKENS = {"none": 0, "minimal": 100, "low": 500, "medium": 1_500, "high": 4_000, "xhigh": 8_000, "max": 12_000}
 """Guesses of how long a model thinks about one question, by its effort. They are not measured."""
@@ -112,14 +115,12 @@ def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:
     """Return the highest listed price of the next 24 hours. An unknown host is taken for a proxy of the provider."""
     from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
 
-    own = next(each for each in providers if each.id == settings.kind.replace("bedrock", "aws"))
+    own = next(each for each in providers if each.id == _LISTED_AS.get(settings.kind, settings.kind))
     seller = next((each for each in providers if re.match(each.api_pattern, settings.endpoint)), own)
     model = seller.find_model(settings.model_id.lower(), all_providers=providers)
     if model is None or _DEARER_THAN_LISTED.match(settings.model_id):
         return None
-    terms: dict[str, str] = {
-        k: str(value) for k, value in settings.extra_body.items() if k in ("service_tier", "speed")
-    }
+    terms: dict[str, str] = {_TERMS[name]: str(value) for name, value in settings.extra_body.items() if name in _TERMS}
     now, terms = datetime.now(UTC), terms | ({"processing": "batch"} if in_batch else {})
     prices = [
         Price(_base(prompt), _base(reply), each)

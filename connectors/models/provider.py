@@ -36,6 +36,10 @@ MAX_TOKENS = 10_000_000
 MAX_BODY_BYTES = 4_000_000
 """Maximum size of a response; reading stops there."""
 MAX_DETAIL_CHARS = 300
+CONNECT_S = 5.0
+"""Time limit for connecting, in seconds. A reachable provider accepts a connection sooner."""
+OTHERS = ""
+"""Among the results of a batch: the key of what became of the requests that have no result of their own."""
 Outcome = Literal["refused", "throttled", "timeout", "unavailable", "unparsable"]
 _KEY_LIKE = re.compile(r"(?<!\S)(?=\S*\*\*)\S+|\b(?:sk|pk|key)[-_]\S+|\bBearer \S+", re.IGNORECASE)
 """Matches what is marked as a key or part of one. Each word is checked once, so the time is linear in the length."""
@@ -204,7 +208,7 @@ def parameters_sha256(settings: ModelSettings) -> str:
         settings.guardrail_version,
         (TOOL, TOOL_TEXT, ANSWER_SCHEMA),
     )
-    if settings.kind == "openai":
+    if settings.kind in ("openai", "openai-responses", "gemini"):
         parameters += (FORM, settings.reasoning_effort, settings.seed)
     if settings.extra_body:
         parameters += (json.encode(settings.extra_body, order="sorted"),)
@@ -232,7 +236,11 @@ def as_dict(value: object) -> dict[str, Any]:
 
 def tokens_of(usage: object, name: str) -> int:
     """Return a token count that a service reported, or UNKNOWN if it is missing or not valid."""
-    value = as_dict(usage).get(name)
+    return token_count(as_dict(usage).get(name))
+
+
+def token_count(value: object) -> int:
+    """Return a value if it can be a count of tokens, or else UNKNOWN."""
     return value if type(value) is int and 0 <= value <= MAX_TOKENS else UNKNOWN
 
 

@@ -37,7 +37,7 @@ Cassette = Annotated[
 ]
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON document.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
-MODEL_FORMS = "ollama:NAME, llama-server:NAME, openai:ID, anthropic:ID, bedrock:ID, or a .py or .gguf file."
+MODEL_FORMS = "ollama:NAME, openai:ID, anthropic:ID, gemini:ID, another PROVIDER:ID, or a .py or .gguf file."
 SERVE_PORT = 8600
 SERVE_URL = f"http://127.0.0.1:{SERVE_PORT}"
 

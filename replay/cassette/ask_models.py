@@ -8,6 +8,8 @@ A server that answers one request at a time lets the others time out in its queu
 adds one for each answer that has not had to wait, and halves their number when a call fails on the way. A
 question counts as over budget only if the budget refuses it while no other call to its model is under way.
 
+While a provider wants no calls, its questions wait in the queue, where their deadlines do not run.
+
 An agent's questions are asked in order of time, so that no process of it runs beside one that knows its future.
 """
 
@@ -18,9 +20,10 @@ import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
+from functools import partial
 from hashlib import sha256
 from logging import getLogger
-from math import inf
+from math import ceil, inf
 from pathlib import Path
 from queue import Empty, SimpleQueue
 from typing import Self
@@ -69,6 +72,8 @@ _Results = SimpleQueue[tuple[VerdictRequested, Verdict] | Exception | None]
 """What threads report: a final verdict, or their end with or without an error."""
 MAX_FAILURES = 20
 """Number of consecutive questions without a vote of one model after which the recording stops."""
+MAX_PAUSED_S, NOTED_PAUSE_S = 600.0, 5.0
+"""A recording stops if a provider takes no calls for longer than the first, and mentions pauses from the second on."""
 _REMEDIES = {"timeout": "raise analysts.deadline_s", "unavailable": "run the command again once it responds"}
 SHOWN_EVERY_S = 0.1
 log = getLogger("quorum.recording")
@@ -77,8 +82,9 @@ log = getLogger("quorum.recording")
 class ModelQueue:
     """Questions to one model, in order of time. Thread-safe."""
 
-    def __init__(self, settings: ModelSettings) -> None:
-        """Start empty, with one call at a time."""
+    def __init__(self, settings: ModelSettings, pause_s: Callable[[], float] = lambda: 0.0) -> None:
+        """Start empty, with one call at a time. `pause_s` returns for how long the provider still wants no calls."""
+        self._pause_s, self._paused_since = pause_s, inf
         self.left: deque[VerdictRequested] = deque()
         self.max_concurrent = settings.concurrent_calls
         self.allowed = 1
@@ -113,7 +119,7 @@ class ModelQueue:
 
     def _must_wait(self) -> bool:
         is_later = self._is_agent and self.left[0].observed_at != self._asked_at
-        return len(self._is_crowded) >= (1 if is_later else self.allowed)
+        return self._pause_s() > 0 or len(self._is_crowded) >= (1 if is_later else self.allowed)
 
     def ended(self, request: VerdictRequested, verdict: Verdict) -> bool:
         """Learn from a verdict. Return whether it is final; if not, its question is in the queue again."""
@@ -128,6 +134,7 @@ class ModelQueue:
                     self.refusal = verdict.detail
                 return not was_crowded
             if is_answer(verdict):
+                self._paused_since = inf
                 self.failures = self.failures + 1 if isinstance(verdict, VerdictFailed) else 0
                 self._speed_up(verdict.latency_ms, (request.deadline_at - request.observed_at) / NS_PER_MS)
                 return True
@@ -135,12 +142,31 @@ class ModelQueue:
                 self.allowed, self._calm_in = max(1, self.allowed // 2), CALM_ANSWERS
             else:
                 self.failures += 1
+            if self._pause_s() and has_failed(verdict, "unavailable"):
+                self.left.appendleft(request)
+                return False
             was_turned_away = self._is_hosted and not verdict.cost_usd and not has_failed(verdict, "timeout")
             if not (was_crowded or was_turned_away) or self._repeats[request.id] == MAX_REPEATS:
                 return True
             self._repeats[request.id] += 1
             self.left.insert(0 if self._is_agent else len(self.left), request)
             return False
+
+    def check_pause(self, model: str) -> None:
+        """Mention a long pause. Raises FailingModelError if questions would wait for more than `MAX_PAUSED_S`."""
+        with self._changed:
+            pause_s, now = self._pause_s(), time.monotonic()
+            if not pause_s or not self.left:
+                return
+            self._paused_since = min(self._paused_since, now)
+            if now + pause_s > self._paused_since + MAX_PAUSED_S or self.failures >= MAX_FAILURES:
+                raise FailingModelError(
+                    f"the provider of model {model!r} takes no calls for another {ceil(pause_s):,} s or more, so the"
+                    " recording has stopped; all answers are kept: run the command again later, and set"
+                    f" models.{model}.max_calls_per_min to your account's limit"
+                )
+            if pause_s >= NOTED_PAUSE_S and not self._is_crowded:
+                log.warning("model %s waits %.0f s for its provider; max_calls_per_min may avoid that", model, pause_s)
 
     def _speed_up(self, latency_ms: int, within_ms: float) -> None:
         self._fastest_ms = min(self._fastest_ms, latency_ms)
@@ -183,7 +209,7 @@ class Recording:
         self.budget = CappedBudget(book.budget)
         self._worst: dict[str, Decimal] = {}
         self._costs_lock, self._replies = threading.Lock(), Replies()
-        self._queues = {name: ModelQueue(book.models[name]) for name in self._parameters}
+        self._queues = {name: ModelQueue(book.models[name], partial(self._pause_s, name)) for name in self._parameters}
         """Their pace and their counts of failures last as long as the recording."""
         self._cassette = CassetteWriter(root, run)
         try:
@@ -198,6 +224,9 @@ class Recording:
         except BaseException:
             self._cassette.close()
             raise
+
+    def _pause_s(self, model: str) -> float:
+        return getattr(self._voters.get(model), "pause_s", 0.0)  # only voters with a provider have one
 
     def _read(self, root: Path, run: str) -> None:
         """Read the recorded verdicts and the spending, both of this recording, if it has not ended, and of others."""
@@ -322,6 +351,7 @@ class Recording:
                 verdict = failed(request, "over_budget", 0, queue.refusal) if queue.refusal else self.ask_model(request)
                 if queue.ended(request, verdict):
                     results.put((request, verdict))
+                queue.check_pause(request.model)
                 if queue.failures >= MAX_FAILURES:
                     _give_up(verdict)
         except Exception as error:  # noqa: BLE001 - the calling thread raises it

@@ -14,21 +14,23 @@ from collections.abc import Iterator, Mapping, Sequence
 from logging import getLogger
 from pathlib import Path
 from secrets import token_hex
-from typing import Protocol, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 import msgspec
 
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.connectors.models import ModelClient
 from quorum.connectors.models.budget import CappedBudget, OverBudgetError
-from quorum.connectors.models.http import OTHERS, HttpProvider
 from quorum.connectors.models.prompts import render
-from quorum.connectors.models.provider import FREE, CallError, Reply
+from quorum.connectors.models.provider import FREE, OTHERS, CallError, Reply
 from quorum.connectors.voters import Answer, Failure
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, FileAccess, QuorumError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
+
+if TYPE_CHECKING:  # it needs the extra `models`
+    from quorum.connectors.models.http import HttpProvider
 
 SUFFIX = ".batch"
 MAX_REQUESTS, MAX_BYTES = 50_000, 150_000_000

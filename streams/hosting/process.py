@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Self
 
 from quorum.connectors.environment import VARIABLES
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.voters import KEYED
 from quorum.schemas.events.control import HistoryGiven
 from quorum.streams import shutdown
 from quorum.streams.event_log import EventLog
@@ -117,6 +118,6 @@ def keys_of(books: Sequence[Book]) -> list[str]:
     for book in books:
         model_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0)
         asked = [book.models[name] for name in book.asked]
-        called = [model for model in asked if model.kind in ("openai", "anthropic")]
+        called = [model for model in asked if model.kind in KEYED]
         keys.update(address_of(model).key for model in called)
     return sorted(keys - {NO_KEY})

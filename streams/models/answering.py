@@ -31,6 +31,8 @@ from quorum.streams.monitoring import metrics
 
 REMEMBERED_ANSWERS = 20_000
 """Number of answered requests remembered, so that one sent again is recognized."""
+MAX_VERSIONS = 20
+"""Number of versions of one model that raise an alert. A router may name another in every reply."""
 BUSY_WAIT_S, IDLE_WAIT_S = 0.01, 0.2
 DRAIN_S = 10.0
 """How long shutdown waits for calls under way, which are already paid for."""
@@ -80,6 +82,8 @@ class Answering:
         self._key_by_request: dict[str, Key] = {}
         self._request_by_key: dict[Key, str] = {}
         self._alerted_circuits: set[Circuit] = set()
+        self._versions: dict[tuple[str, str, str], list[str]] = {}
+        """The versions that providers have reported, oldest first, by book, model and parameters."""
         self.count = 0
         """Verdicts published since the start."""
 
@@ -105,6 +109,7 @@ class Answering:
             self._remember_answered(verdict.request_id)
             if isinstance(verdict, VerdictGiven) and verdict.request_id in keys:
                 self._recall.add(keys[verdict.request_id], verdict)
+            self._note_version(verdict)
         for call in started:
             self._asking.record_call((call.book, call.model), call.observed_at)
 
@@ -180,7 +185,7 @@ class Answering:
     def _publish(self, verdicts: Sequence[Verdict]) -> None:
         """Publish verdicts, and finish their requests. A failure is dropped if another gateway has the request now."""
         sent = [each for each in verdicts if isinstance(each, VerdictGiven) or each.request_id in self._unfinished]
-        alerts = list(drained(self._alerts))
+        alerts = [*drained(self._alerts), *filter(None, map(self._note_version, sent))]
         if sent or alerts:
             self._store([*sent, *alerts])
         for verdict in sent:
@@ -193,6 +198,17 @@ class Answering:
         for alert in alerts:
             metrics.ALERTS.labels(alert.book, alert.severity).inc()
         self.count += len(sent)
+
+    def _note_version(self, verdict: Verdict) -> AlertRaised | None:
+        """Remember which model gave a vote. Return an alert if a new one answers under unchanged settings."""
+        if not isinstance(verdict, VerdictGiven) or not (version := verdict.model_version):
+            return None
+        seen = self._versions.setdefault((verdict.book, verdict.model, verdict.parameters_sha256), [version])
+        if version in seen or len(seen) >= MAX_VERSIONS:
+            return None
+        text = f"the model behind {verdict.model} has changed from {seen[-1]} to {version}"
+        seen.append(version)
+        return alert_of(verdict.book, verdict.id, self._clock(), "warning", text)
 
     def _release_key(self, request: str) -> Key | None:
         key = self._key_by_request.pop(request, None)

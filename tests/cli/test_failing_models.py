@@ -55,6 +55,10 @@ def run(command: str, folder: Path, server: Server, *options: str, **changes: An
     return quorum(*command.split(), folder / "book.yaml", "--cassette", folder / "c", *out, *options)
 
 
+def about_voters(caveats: list[str]) -> list[str]:
+    return [each for each in caveats if each.startswith(("The model ", "The fallback "))]
+
+
 def kept(folder: Path, kind: type) -> list[Any]:
     return [event for _, event in read_cassette(folder / "c") if isinstance(event, kind)]
 
@@ -77,7 +81,7 @@ def test_the_result_says_that_the_fallback_traded_alone(log: str, tmp_path: Path
     result = run("replay", tmp_path, server, "--log", log, "--no-report")
     assert result.code == 0, result
     summary = json.loads((tmp_path / "replay" / "summary.json").read_text())
-    *_, failed, fallback = summary["caveats"]
+    failed, fallback = about_voters(summary["caveats"])
     assert f"'m' failed {QUESTIONS} of {QUESTIONS} questions" in failed
     assert "'trend' decided" in fallback
     assert all(sentence in result.out for sentence in (failed, fallback, summary["decided_by"]))
@@ -92,7 +96,7 @@ def test_the_result_says_that_a_model_was_late(log: str, tmp_path: Path, server:
     models = {"m": {"kind": "trend", "latency_ms": 3_000}, "trend": {"kind": "trend"}}
     analysts = {"models": list(models), "deadline_s": 2}
     assert run("replay", tmp_path, server, "--log", log, "--no-report", models=models, analysts=analysts).code == 0
-    *_, late, fallback = json.loads((tmp_path / "replay" / "summary.json").read_text())["caveats"]
+    late, fallback = about_voters(json.loads((tmp_path / "replay" / "summary.json").read_text())["caveats"])
     assert f"'m' answered {QUESTIONS} of {QUESTIONS} questions after" in late
     assert "'trend' decided" in fallback
 
@@ -146,3 +150,28 @@ def test_nothing_is_paid_for_bars_that_a_replay_refuses(
     result = run("models record", tmp_path, server, *options, features={"bar_s": 30})
     assert (result.code, len(server.requests)) == (2, 0)
     assert "its bars last 60 s" in result.err
+
+
+def test_a_recording_waits_as_long_as_the_body_of_a_rate_limit_says(tmp_path: Path, server: Server) -> None:
+    limited = made([{"error": {"code": 429, "details": [{"retryDelay": "0.3s"}]}}], 429)
+    server.plays([limited] * 7 + [WIRE.votes(GOOD)])
+    assert run("models record", tmp_path, server).code == 0
+    ends = [each.observed_at for each in kept(tmp_path, ModelCallEnded)]
+    assert (len(server.requests), ends[7] - ends[0] > 6 * 0.3e9) == (QUESTIONS + 7, True)
+
+
+def test_a_result_names_each_model_that_answered_under_one_name(tmp_path: Path, server: Server) -> None:
+    old, new = (made(json.loads(WIRE.votes(GOOD).body) | {"model": each}) for each in ("x-1", "x-2"))
+    server.plays([old] * 3 + [new])
+    for command in ("replay", "models record"):
+        result = run(command, tmp_path, server)
+        assert "3 from x-1, 9 from x-2" in " ".join((result.out + result.err).split())
+    assert quorum("audit", tmp_path / "replay").code == 0
+
+
+def test_a_web_search_is_named_before_a_backtest_and_in_its_result(tmp_path: Path, server: Server) -> None:
+    server.plays([WIRE.votes(GOOD)])
+    search = "--set", "models.m.extra_body={web_search_options: {}}"
+    assert "searches the web" in run("models record", tmp_path, server, "--estimate", *search).err
+    assert "searches the web" in run("replay", tmp_path, server, *search).err
+    assert "models.m.extra_body.web_search_options" in (tmp_path / "replay" / "summary.json").read_text()

@@ -96,7 +96,12 @@ def test_a_second_run_makes_no_calls_and_writes_the_same_log(scene: Scene) -> No
     assert second.log_sha256 == first.log_sha256
     for name in MODELS:
         again = coverage(second)[name]
-        assert again == Coverage(requests=questions, recorded=questions, recorded_cost_usd=asked[name].cost_usd)
+        assert again == Coverage(
+            requests=questions,
+            recorded=questions,
+            versions={"stub-1": questions},
+            recorded_cost_usd=asked[name].cost_usd,
+        )
     audit(scene.root / "second")
 
 

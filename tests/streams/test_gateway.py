@@ -17,7 +17,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter, computed, offline_voters
-from quorum.replay.cassette.gateway import ReplayGateway
+from quorum.replay.cassette.gateway import ReplayGateway, answered
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import ModelSettings
@@ -441,3 +441,20 @@ def test_the_alert_of_a_circuit_says_why_its_calls_failed(detail: str, why: str)
     wait_for(lambda: bool(alerts()))
     assert alerts() == [f"calls to openai/m are paused: 5 calls in a row failed; the last: {why}"]
     gateway.close()
+
+
+def test_a_new_model_behind_one_name_raises_one_alert() -> None:
+    asked, events = request(), list[Event]()
+    gateway = Answering([book()], events.extend, lambda: asked.observed_at)
+    said = Opinion(action="BUY", confidence=0.7, reasoning="Up.")
+    earlier, *later = (
+        answered(request(0, id=f"r{number}"), Answer(said=said, model_version=version), 1)
+        for number, version in enumerate(["old", "new", "", "old", "new"])
+    )
+    gateway.remember([], [earlier])
+    for verdict in later:
+        gateway.give(verdict)
+    gateway.step()
+    gateway.close()
+    alerts = [each.text for each in events if isinstance(each, AlertRaised)]
+    assert alerts == [f"the model behind {asked.model} has changed from old to new"]

@@ -233,8 +233,10 @@ class Session:
             self._changed.wait_for(lambda: not self._under_way)
         if self._error:
             raise self._error
+        versions = (call.reply.model_version for call in self._calls if len(self.means.clients) == 1)
         return replace(
             answer,
+            model_version=answer.model_version or max(versions, default=""),
             said=self.failures.get("budget") or next(iter(self.failures.values()), answer.said),
             parameters_sha256=self.means.parameters_sha256,
             session=self.id,

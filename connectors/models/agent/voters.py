@@ -60,6 +60,11 @@ class SteppingVoter(ABC):
             session.until = 0.0
             self._open.discard(session)
 
+    @property
+    def pause_s(self) -> float:
+        """Seconds until the providers of all its models take calls again."""
+        return max((client.pause_s for client in self._means.clients.values()), default=0.0)
+
     def close(self) -> None:
         """End all sessions, and with them their programs."""
         for session in self._open.copy():

@@ -18,7 +18,9 @@ from quorum.storage.time_span import parse_span
 
 def record(
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose models to ask.")],
-    cassette: Annotated[Path, typer.Option(help="Folder for the recorded calls and answers; created if missing.")],
+    cassette: Annotated[
+        Path | None, typer.Option(help="Folder for the calls and answers. Default: the book's.")
+    ] = None,
     overrides: Overrides = None,
     archive: Archive = None,
     start: Start = None,
@@ -42,15 +44,17 @@ def record(
     from quorum.replay.cassette.find_questions import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
-    from quorum.reports.measures.caveats import of_text_keys
-    from quorum.storage.book.files import archive_of, load_book
+    from quorum.reports.measures.caveats import of_text_keys, of_versions, of_web_search
+    from quorum.storage.book.files import archive_of, cassette_of, load_book, period_of
 
     read = load_book(book, overrides, archive)
     if not asked_outside(read):
         raise BookError(f"{book}: uses only offline voters, so there is nothing to record")
-    span = Span(archive_of(read, book, archive), *parse_span(start, end))
+    if not (cassette := cassette or cassette_of(read, book)):
+        raise BookError(f"{book}: names no cassette; add --cassette DIR, or set replay.cassette")
+    span = Span(archive_of(read, book, archive), *period_of(read, parse_span(start, end)))
     source = open_archive(span.archive, read, span.start_ns, span.end_ns)
-    tell(*(f"warning: {each}" for each in of_text_keys(read, source)))
+    tell(*(f"warning: {each}" for each in (*of_text_keys(read, source), *of_web_search(read).values())))
     if estimate:
         with gc_paused(), replay_progress() as on_progress:
             found = estimated(read, span, cassette, on_progress, source)
@@ -67,5 +71,6 @@ def record(
         f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
         f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers"
     )
+    tell(*(f"warning: {each}" for each in of_versions(asked.coverage)))
     if reasons := unanswered(asked) + unusable(asked):
         fail(*reasons)

@@ -25,6 +25,8 @@ class Coverage(msgspec.Struct, kw_only=True):
     """Votes that came after their question's deadline, and so did not count."""
     first_failure: str = ""
     """Detail of the first failure that has one."""
+    versions: dict[str, int] = {}
+    """Votes by the version of the model that the provider has reported."""
     calls: int = 0
     """Model calls made for this run. A question may take two calls, and one call may answer several equal questions."""
     cost_usd: Decimal = NOTHING

@@ -7,12 +7,14 @@ import re
 from pathlib import Path
 from typing import Any
 
+from quorum.connectors.keys import MODEL_SERVICES
 from quorum.connectors.voters import VOTERS
 from quorum.schemas.book.voters import HOSTED
 from quorum.schemas.errors import BookError
 
 SERVERS = {"ollama": 11434, "llama-server": 8080, "lmstudio": 1234, "vllm": 8000}
 """Default ports of the servers that run a model on the user's own machine."""
+PROVIDERS = sorted({*HOSTED, *MODEL_SERVICES, *SERVERS})
 FILES = {".py": ("python", "code"), ".gguf": ("local", "weights")}
 """Kind of voter, and the setting that names its file."""
 PATIENT_S = 600
@@ -24,17 +26,19 @@ def model_named(option: str, folder: Path) -> tuple[str, dict[str, Any]]:
     """Return a model's name, and its settings for a book in `folder`. Raises BookError if the option names no model."""
     if option in VOTERS:
         return option, {"kind": option}
-    if (found := _FORM.fullmatch(option)) and (provider := found["provider"]) in (*HOSTED, *SERVERS):
+    if (found := _FORM.fullmatch(option)) and (provider := found["provider"]) in PROVIDERS:
         settings: dict[str, Any] = {"kind": provider, "model_id": found["id"]}
         if provider in SERVERS:
             settings |= {"kind": "openai", "endpoint": f"http://127.0.0.1:{SERVERS[provider]}/v1"}
             settings |= {"usd_per_million_prompt_tokens": 0, "usd_per_million_reply_tokens": 0}
+        elif provider not in HOSTED:
+            settings |= {"kind": "openai", "endpoint": MODEL_SERVICES[provider]}
         return _name(found["id"]), settings | ({"endpoint": found["endpoint"]} if found["endpoint"] else {})
     if (path := Path(option)).suffix in FILES:
         kind, setting = FILES[path.suffix]
         return _name(path.stem), {"kind": kind, setting: os.path.relpath(path.resolve(), folder.resolve())}
     raise BookError(
-        f"--model {option}: write PROVIDER:MODEL with one of {', '.join((*SERVERS, *HOSTED))}; or name a .py or .gguf"
+        f"--model {option}: write PROVIDER:MODEL with one of {', '.join(PROVIDERS)}; or name a .py or .gguf"
         f" file, or one of {', '.join(VOTERS)}"
     )
 

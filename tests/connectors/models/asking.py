@@ -29,9 +29,11 @@ from quorum.schemas.events.verdicts import (
 )
 from tests.connectors.bound import bind
 from tests.connectors.models.servers import Server, Wire
+from tests.connectors.models.streaming import Streamed
 
 KEY = "sk-test-0123456789abcdef-secret"
 AT = 1_704_067_200_000_000_000
+MODEL_IDS = {"bedrock": "anthropic.claude-3-test", "gemini": "gemini-2.5-flash", "openai-responses": "gpt-5-mini"}
 PRICES = {"usd_per_million_prompt_tokens": Decimal(1), "usd_per_million_reply_tokens": Decimal(10)}
 USED_USD = Decimal("0.0015")
 """Cost of one answer that reports the token usage `USED`."""
@@ -78,7 +80,8 @@ def settings_of(wire: Wire, server: Server, **other: Any) -> ModelSettings:
     bind("QUORUM_TEST_KEY AWS", other.get("endpoint", server.url))
     fields: dict[str, Any] = {
         "kind": wire.kind,
-        "model_id": "anthropic.claude-3-test" if wire.kind == "bedrock" else "claude-3-test",
+        "model_id": MODEL_IDS.get(wire.kind, "claude-3-test"),
+        "stream": isinstance(wire, Streamed),
         "endpoint": wire.endpoint(server),
         **PRICES,
     }

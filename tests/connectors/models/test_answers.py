@@ -60,11 +60,6 @@ def test_optional_fields_may_be_omitted_and_optional_numbers_may_be_null() -> No
         ("reasoning", "x" * (MAX_TEXT_CHARS + 1), f"at most {MAX_TEXT_CHARS} characters"),
         ("reasoning", "\x1b[31m", "U+001B"),
         ("reasoning", ["So."], "reasoning"),
-        ("risk_note", "x" * (MAX_NOTE_CHARS + 1), f"at most {MAX_NOTE_CHARS} characters"),
-        ("risk_note", 5, "risk_note"),
-        ("key_factors", ["x"] * (MAX_ITEMS + 1), "key_factors"),
-        ("key_factors", ["x", 3], "key_factors[1]"),
-        ("key_factors", "trend", "key_factors"),
         ("order", "BUY 5 BTC", "`order`"),
     ],
 )
@@ -80,6 +75,22 @@ def test_rejects_an_invalid_field_and_explains_why(field: str, value: Any, messa
 def test_an_invalid_stop_target_or_horizon_costs_only_that_field(action: str, field: str, value: Any) -> None:
     vote = {**VOTE, "action": action}
     assert parse(json.dumps(vote | {field: value})) == parse(json.dumps(vote | {field: None}))
+
+
+@pytest.mark.parametrize(
+    ("field", "value"),
+    [
+        ("risk_note", "x" * (MAX_NOTE_CHARS + 1)),
+        ("risk_note", 5),
+        ("risk_note", "\x1b[31m"),
+        ("key_factors", ["x"] * (MAX_ITEMS + 1)),
+        ("key_factors", ["x", 3]),
+        ("key_factors", '["orders", "margin"]'),
+    ],
+)
+def test_an_invalid_note_costs_only_that_field(field: str, value: Any) -> None:
+    without = {name: each for name, each in VOTE.items() if name != field}
+    assert parse(json.dumps(VOTE | {field: value})) == parse(json.dumps(without))
 
 
 def test_an_invalid_size_voids_only_a_vote_that_would_trade() -> None:

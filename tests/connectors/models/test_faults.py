@@ -17,6 +17,7 @@ from quorum.schemas.codec import encode
 from tests.connectors.models.asking import KEY, USED_USD, Desk, keys, question, settings_of
 from tests.connectors.models.faults import FAULTS, GOOD, Fault
 from tests.connectors.models.servers import VOTE, WIRES, Server, Wire, serving
+from tests.connectors.models.streaming import STREAMS, THROUGH_LIBRARY, label_of
 from tests.patience import wait_for
 
 pytestmark = pytest.mark.slow
@@ -37,7 +38,7 @@ def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: fault.what)
-@pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.kind)
+@pytest.mark.parametrize("wire", [*WIRES, *THROUGH_LIBRARY, *STREAMS], ids=label_of)
 def test_each_provider_fault_yields_its_documented_event_and_cost(wire: Wire, fault: Fault, server: Server) -> None:
     server.plays(fault.script(wire))
     elsewhere = {} if server.script else {"endpoint": "http://127.0.0.1:9"}
@@ -61,7 +62,7 @@ def test_each_provider_fault_yields_its_documented_event_and_cost(wire: Wire, fa
     assert all(secret not in encode(event).decode() for event in (verdict, *desk.events) for secret in (KEY, "sk-te"))
 
 
-@pytest.mark.parametrize("wire", WIRES, ids=lambda wire: wire.kind)
+@pytest.mark.parametrize("wire", [*WIRES, *THROUGH_LIBRARY, *STREAMS], ids=label_of)
 def test_a_valid_answer_yields_its_opinion_and_token_usage(wire: Wire, server: Server) -> None:
     server.plays([wire.votes(GOOD)])
     desk = Desk(settings_of(wire, server))

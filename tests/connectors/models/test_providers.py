@@ -15,6 +15,7 @@ from quorum.schemas.book.book import ModelSettings
 from tests.connectors.models.asking import KEY, keys, question, settings_of
 from tests.connectors.models.faults import GOOD
 from tests.connectors.models.servers import WIRES, Request, Server, Wire, made, serving
+from tests.connectors.models.streaming import STREAMING, label_of
 
 pytestmark = pytest.mark.slow
 
@@ -110,20 +111,21 @@ def test_an_anthropic_model_that_always_thinks_is_not_forced_to_call_the_tool(se
     assert choice == {"type": "auto", "disable_parallel_tool_use": True}
 
 
-@pytest.mark.parametrize("wire", [OPENAI, ANTHROPIC], ids=lambda wire: wire.kind)
+@pytest.mark.parametrize("wire", STREAMING, ids=label_of)
 def test_base_url_variables_do_not_redirect_calls(wire: Wire, server: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("OPENAI_BASE_URL", "ANTHROPIC_BASE_URL"):
+    for name in ("OPENAI_BASE_URL", "ANTHROPIC_BASE_URL", "GOOGLE_GEMINI_BASE_URL"):
         monkeypatch.setenv(name, "http://127.0.0.1:9")
     sent(wire, server)
     assert len(server.requests) == 1
 
 
-@pytest.mark.parametrize("wire", [OPENAI, ANTHROPIC], ids=lambda wire: wire.kind)
+@pytest.mark.parametrize("wire", STREAMING, ids=label_of)
 def test_an_endpoint_without_a_bound_key_is_sent_no_key(
     wire: Wire, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("OPENAI_API_KEY", KEY)
     monkeypatch.setenv("ANTHROPIC_API_KEY", KEY)
+    monkeypatch.setenv("GEMINI_API_KEY", KEY)
     settings = settings_of(wire, server)
     monkeypatch.setenv("QUORUM_KEYS", "")
     server.plays([wire.votes(GOOD)])
@@ -131,18 +133,18 @@ def test_an_endpoint_without_a_bound_key_is_sent_no_key(
     assert KEY not in str(server.requests[-1].headers)
 
 
-@pytest.mark.parametrize("wire", [OPENAI, ANTHROPIC], ids=lambda wire: wire.kind)
+@pytest.mark.parametrize("wire", STREAMING, ids=label_of)
 def test_headers_contain_no_other_sdk_settings_from_the_environment(
     wire: Wire, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for name in ("OPENAI_ORG_ID", "OPENAI_PROJECT_ID", "OPENAI_ADMIN_KEY", "ANTHROPIC_AUTH_TOKEN"):
+    for name in ("OPENAI_ORG_ID", "OPENAI_PROJECT_ID", "OPENAI_ADMIN_KEY", "ANTHROPIC_AUTH_TOKEN", "GOOGLE_API_KEY"):
         monkeypatch.setenv(name, "a-secret")
     for name in ("OPENAI_CUSTOM_HEADERS", "ANTHROPIC_CUSTOM_HEADERS"):
         monkeypatch.setenv(name, "X-Gateway: a-secret\nAuthorization: a-secret\nX-Api-Key: a-secret")
     assert "a-secret" not in str(sent(wire, server).headers)
 
 
-@pytest.mark.parametrize("wire", [OPENAI, ANTHROPIC], ids=lambda wire: wire.kind)
+@pytest.mark.parametrize("wire", STREAMING, ids=label_of)
 def test_a_key_sent_over_plain_http_bypasses_proxies(
     wire: Wire, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,0 +1,33 @@
+"""Keeps all calls to a model back for as long as its provider asks."""
+
+from __future__ import annotations
+
+from math import inf
+from threading import Lock
+
+from quorum.connectors.models.provider import CallError
+
+LONGEST_GUESS_S = 60.0
+"""Most rate limits count calls or tokens per minute."""
+
+
+class Pause:
+    """The time before which a model must not be called. Times are monotonic, in seconds. Thread-safe."""
+
+    def __init__(self, first_guess_s: float) -> None:
+        """A rate limit that states no wait gets `first_guess_s`, and twice as much each time until a call succeeds."""
+        self._first_guess_s = self._guess_s = first_guess_s
+        self._lock = Lock()
+        self.until = -inf
+        self.reason = ""
+
+    def learn(self, error: CallError | None, now: float) -> None:
+        """Take note of how a call has ended."""
+        with self._lock:
+            if error is None:
+                self._guess_s = self._first_guess_s
+            elif error.retry_after_s:
+                self.until, self.reason = max(self.until, now + error.retry_after_s), error.detail
+            elif error.outcome == "throttled" and error.may_retry and now >= self.until:  # parallel calls count once
+                self.until, self.reason = now + self._guess_s, error.detail
+                self._guess_s = min(2 * self._guess_s, LONGEST_GUESS_S)

@@ -47,9 +47,8 @@ def outcome(services: Services, case: Case) -> Opinion | CallError | AnswerError
     except (CallError, AnswerError) as error:
         return error
     arguments = json.loads(reply.arguments)
-    kept = {
-        name: each for name, each in arguments.items() if name not in OPTIONAL or getattr(opinion, name) is not None
-    }
+    dropped = [name for name in (*OPTIONAL, "key_factors", "risk_note") if getattr(opinion, name) in (None, (), "")]
+    kept = {name: each for name, each in arguments.items() if name not in dropped}
     FORM.validate({name: each for name, each in kept.items() if each is not None})
     assert opinion.action == "HOLD" or opinion.size_hint == arguments.get("size_hint")
     assert (opinion.action, opinion.confidence) == (arguments["action"], arguments["confidence"])

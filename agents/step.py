@@ -122,8 +122,7 @@ def begin(desk: Desk, entry: Event) -> None:
 def decide(desk: Desk) -> None:
     """Bring the orders of every instrument that has changed into line with its goal and the limits."""
     # 1. Texts that prices refute are withdrawn. The voters are asked and measured, and their deadlines pass.
-    if desk.texts.unpriced:
-        texts.recheck(desk)
+    texts.recheck(desk)
     if desk.has_voters:
         record_stages(desk, rounds.close_due(desk))
         record_votes(desk, voting.pass_time(desk))

@@ -228,6 +228,8 @@ def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool
 def recheck(desk: Desk) -> None:
     """Flag the vetted texts whose claims the prices that have come in since refute."""
     texts = desk.texts
+    if not texts.unpriced:
+        return
     unpriced, texts.unpriced = texts.unpriced, []
     for each in unpriced:
         entry, excerpt, move = each

@@ -307,7 +307,7 @@ def of_held_texts(texts: TextRecord | None) -> Iterator[str]:
         reasons = ", ".join(f"{count:,} {_HELD_FOR[reason]}" for reason, count in sorted(texts.flagged.items()))
         yield (
             f"{held:,} {'text was' if held == 1 else 'texts were'} held back from the voters ({reasons}),"
-            f" and {texts.vetted:,} passed; `quorum control pending RUN` lists what is held"
+            f" and {texts.vetted:,} passed; `quorum control pending ./RUN` lists what is held"
         )
 
 

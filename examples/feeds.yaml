@@ -1,5 +1,12 @@
 # What `quorum ops worker feed NAME --feeds examples/feeds.yaml` can run; see docs/feeds.md.
 feeds:
+  headlines:
+    kind: source
+    source: gdelt
+    instrument: BTC/USDT@binance
+    name: Bitcoin
+    is_coin: true
+
   binance:
     kind: exchange
     exchange: binance

@@ -13,7 +13,8 @@ from quorum.archive.reader.files import Place
 from quorum.connectors.store.protocol import place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.book.files import archive_of
+from quorum.storage.book.files import archive_of, cassette_of, period_of
+from quorum.storage.cassette import is_cassette
 from quorum.storage.log import LogMode, log_sha256_of
 from quorum.storage.replay_inputs import Replayed
 from quorum.storage.rundir import BOOK, SUMMARY, RunDir
@@ -36,9 +37,15 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def of(cls, book: Book, path: Path, archive: str | None, span: Period, verdicts: str | None, **rest: Any) -> Self:  # noqa: ANN401
-        """Build from what a user names, for the book in the file `path`. Raises BookError if there is no archive."""
+        """Build from what a user names, for the book in the file `path`. Raises BookError if there is no archive.
+
+        The book's own cassette is only read: a file, which may be a stranger's, is no consent to pay.
+        """
         place, recorded = archive_of(book, path, archive), place_of(verdicts) if verdicts else None
-        return cls(archive=place, start_ns=span[0], end_ns=span[1], verdicts=recorded, **rest)
+        if not (recorded or rest.get("cassette")) and (own := cassette_of(book, path)) and is_cassette(own):
+            recorded = own
+        start_ns, end_ns = period_of(book, span)
+        return cls(archive=place, start_ns=start_ns, end_ns=end_ns, verdicts=recorded, **rest)
 
 
 class Settings(Sources, frozen=True, kw_only=True):

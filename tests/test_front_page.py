@@ -26,6 +26,8 @@ BLOCK = re.compile(r"(?:`([^`\n]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 """A fenced block with its language, and the file name that precedes it, if any."""
 SET_UP = ("make demo", "make live", "make test", ". .venv/bin/activate")
 """The fixture has run the first, the last test runs the second, this suite is the third, and shells run the fourth."""
+DOWNLOADED = "nvda.yaml"
+"""This book needs the internet. tests/cli/test_ticker.py runs its commands against local servers."""
 
 
 @pytest.fixture(scope="module")
@@ -65,7 +67,7 @@ def follow(clone: Path, page: str) -> dict[str, str]:
             (clone / name).write_text(code, "utf-8")
             continue
         for line in code.splitlines():
-            if not line.startswith(SET_UP):
+            if not line.startswith(SET_UP) and DOWNLOADED not in line:
                 process = shell(clone, line)
                 printed[line], _ = process.communicate()
                 assert process.returncode == 0, f"{line}\n{printed[line]}"

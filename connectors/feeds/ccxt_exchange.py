@@ -131,6 +131,8 @@ def make_venue(
 
     Raises FeedError if the settings do not fit the exchange, and SecretError if a key is missing or bound elsewhere.
     """
+    if settings.exchange == "yahoo":
+        return resolve_name(f"{__package__}.yahoo:YahooStocks")(settings)
     if settings.exchange not in ccxt.exchanges:
         raise FeedError(f"exchange {settings.exchange}: not supported by ccxt; see `ccxt.exchanges`")
     needs_websocket = settings.transport == "websocket"

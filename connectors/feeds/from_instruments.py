@@ -13,19 +13,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
 from typing import Any
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, WebhookFeed
+from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, SourceFeed, WebhookFeed
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import DEPTH_IMBALANCE
+from quorum.schemas.zones import DAY_S
 
 TEST_VENUE = "testvenue"
 """Venue of instruments whose market is invented in the process that runs their feed."""
@@ -37,11 +39,13 @@ LEVELS = 20
 BACKFILL_BARS = 100_000
 """Longest downtime whose bars are fetched: 69 days of minutes."""
 MAX_BACKFILL_S = 1e9
-IB_BACKFILL_S = 7 * 86_400
+IB_BACKFILL_S = TEXT_BACKFILL_S = 7 * 86_400
+YAHOO_REQUEST_S = 15.0
+"""Seconds between two requests for a price. Yahoo states no limit, and blocks those who ask often."""
 
 
 def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[str, Kind]:
-    """Return the `given` feeds, and feeds for the book's other instruments whose venue is an exchange or IB.
+    """Return the `given` feeds, those of the book's other instruments at an exchange, IB or Yahoo, and of its `follow`.
 
     `url` replaces the addresses of those venues, and exchanges are then polled. Sends no request. Raises FeedError if a
     venue's name is nearly that of an exchange.
@@ -56,6 +60,8 @@ def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[
         feed: Kind | None = None
         if account and account.kind == "ib":
             feed = _ib_feed(book, account, instruments, url, sum(type(each) is IbFeed for each in feeds.values()))
+        elif venue == "yahoo" and not account:
+            feed = _yahoo_feed(book, instruments)
         elif not account or account.kind != "metatrader":
             feed = exchange_feed(book, (account and account.exchange) or venue, instruments, url)
         if feed:
@@ -63,7 +69,18 @@ def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[
             while name in feeds:
                 name += "-implied"
             feeds[name] = feed
-    return feeds
+    return feeds | dict(_followed(book, given))
+
+
+def _followed(book: Book, given: Mapping[str, Kind]) -> Iterator[tuple[str, Kind]]:
+    """Yield a feed for each source that the book follows and each instrument that it trades, unless one is given."""
+    known = {(each.source, each.instrument) for each in given.values() if isinstance(each, SourceFeed)}
+    backfill_s = min(book.text.max_age_s, TEXT_BACKFILL_S)
+    for source, each in product(book.follow, book.instruments):
+        is_coin = each.calendar in ("", "24/7") and venue_of(each.id) not in ("alpaca", "yahoo", "ib")
+        if each.traded and (source, each.id) not in known and not (is_coin and source == "edgar"):
+            feed = SourceFeed(source=source, instrument=each.id, name=each.name, is_coin=is_coin, backfill_s=backfill_s)
+            yield f"{source}-{each.id}", feed
 
 
 def unfed(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
@@ -141,6 +158,25 @@ def _of_stocks(feed: ExchangeFeed, instruments: Sequence[Instrument], bar_s: int
     if bar_s % 60:
         raise FeedError(f"features.bar_s: Alpaca has no bars of {bar_s} s; use whole minutes")
     return replace(feed, publish=("bars",), options={"stocks": "iex"})
+
+
+def _yahoo_feed(book: Book, instruments: Sequence[Instrument]) -> ExchangeFeed | None:
+    """Return daily bars and last prices of stocks in dollars. Yahoo delays the prices of most other markets."""
+    keys = {each.id.partition("@")[0]: each.id for each in instruments if each.id.endswith("/USD@yahoo")}
+    if not keys or book.features.bar_s != DAY_S:
+        return None
+    every_s = YAHOO_REQUEST_S * len(keys)
+    return ExchangeFeed(
+        exchange="yahoo",
+        symbols=tuple(keys),
+        publish=("bars", "quotes"),
+        interval="1d",
+        transport="rest",
+        poll_s=every_s,
+        quote_every_s=every_s,
+        stale_s=4 * every_s,
+        backfill_s=MAX_BACKFILL_S,
+    )
 
 
 def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], url: str, others: int) -> IbFeed | None:

@@ -16,6 +16,7 @@ from msgspec import Meta, Struct
 from quorum.connectors.environment import VARIABLES
 from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
 from quorum.schemas.book.account import IbContract
+from quorum.schemas.book.book import Source
 from quorum.schemas.errors import FeedError
 from quorum.schemas.fields import MAX_LEVELS, MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
@@ -69,8 +70,8 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
 
     @property
     def has_stocks(self) -> bool:
-        """Whether the symbols are Alpaca's stocks, which `options: {stocks: iex}` chooses instead of its coins."""
-        return self.exchange == "alpaca" and "stocks" in self.options
+        """Whether the symbols are stocks. At Alpaca, `options: {stocks: iex}` chooses them instead of its coins."""
+        return self.exchange == "yahoo" or (self.exchange == "alpaca" and "stocks" in self.options)
 
     @property
     def key_by_symbol(self) -> dict[str, str]:
@@ -236,7 +237,25 @@ class ActionsFeed(FeedSettings, frozen=True, kw_only=True, tag="actions"):
     """Time zone of the exchange."""
 
 
-Kind = ActionsFeed | ExchangeFeed | IbFeed | XFeed | NewsApiFeed | RssFeed | FilesFeed | WebhookFeed
+class SourceFeed(FeedSettings, frozen=True, kw_only=True, tag="source"):
+    """What a source of `quorum data download` publishes about one instrument from now on."""
+
+    source: Source
+    instrument: Name
+    """Event key, such as `NVDA/USD@alpaca`. Its base is the ticker."""
+    name: Annotated[str, Meta(max_length=100)] = ""
+    """Name of the company or coin, for which GDELT searches."""
+    is_coin: bool = False
+    poll_s: Annotated[float, Meta(ge=1, le=86_400)] = 300.0
+    backfill_s: Annotated[float, Meta(ge=0, le=28 * 86_400)] = 86_400.0
+    """How far back the first poll searches for texts, in seconds."""
+
+    def __post_init__(self) -> None:
+        """Reject a `stale_s` that is not longer than `poll_s`."""
+        _require_stale_after_poll(self.stale_s, self.poll_s)
+
+
+Kind = SourceFeed | ActionsFeed | ExchangeFeed | IbFeed | XFeed | NewsApiFeed | RssFeed | FilesFeed | WebhookFeed
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True):

@@ -2,20 +2,74 @@
 
 from __future__ import annotations
 
+import sys
+from contextlib import redirect_stdout
+from math import ceil
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.printing import print_table, say
+from quorum.cli.printing import confirm, interruptible, print_table, say, tell
 from quorum.display.output import dollars
+from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.replay.cassette.find_questions import Estimate
-    from quorum.schemas.book.book import Book
+    from quorum.replay.settings import Sources
+    from quorum.schemas.book.book import Book, ModelSettings
 
 
 def caps_of(budget: object) -> str:
     """Return the spending caps of a book or of one model; "" if there are none."""
     caps = {span: getattr(budget, f"per_{span}_usd", None) for span in ("call", "hour", "day", "run")}
     return ", ".join(f"{dollars(usd)} per {span}" for span, usd in caps.items() if usd is not None)
+
+
+def require_callable(book: Book) -> None:
+    """Raise BookError if a model that the book asks has no key or no price. Sends nothing."""
+    from quorum.connectors.models import close_clients, own_book_clients
+    from quorum.connectors.models.budget import CappedBudget
+
+    close_clients(own_book_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0).values())
+
+
+def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool) -> None:
+    """Show on standard error what the answers that a cassette lacks will cost, and ask before any is paid for.
+
+    Raises QuorumError if a key is missing, or if the book follows news and the period has none. Exits if declined.
+    """
+    from quorum.archive.reader.archive import open_archive
+    from quorum.replay.cassette.find_questions import Span, estimate
+    from quorum.replay.progress import replay_progress
+
+    span = Span(sources.archive, sources.start_ns, sources.end_ns)
+    archive = open_archive(span.archive, book, span.start_ns, span.end_ns)
+    with interruptible(), replay_progress() as on_progress:
+        found = estimate(book, span, cassette, on_progress, archive)
+    if not (questions := sum(each.questions for each in found)):
+        return
+    if book.follow and next(archive.texts(), None) is None:
+        raise ArchiveError(
+            f"{span.archive}: has no news in this period; choose another, or ask without news: --set follow=[]"
+        )
+    require_callable(book)
+    # Not the estimate's own figure: a free model's answer may lead to a question to one that costs money.
+    if all(map(_is_free, (book.models[name] for name in book.asked))):
+        tell(f"asking {questions:,} questions, which cost nothing; the answers are kept in {cassette}")
+        return
+    with redirect_stdout(sys.stderr):
+        print_estimate(book, found)
+    usd = sum(each.likely_usd for each in found)
+    for span in ("hour", "day", "run"):
+        if (cap := getattr(book.budget, f"per_{span}_usd")) is not None and cap < usd:
+            tell(f"warning: budget.per_{span}_usd will likely leave questions unanswered; raise it, or replay less")
+    likely = f"about ${ceil(100 * usd) / 100:,.2f}"
+    confirm(f"Ask {questions:,} questions for {likely}?", f"spending {likely}", yes=yes)
+
+
+def _is_free(model: ModelSettings) -> bool:
+    if model.is_hosted:
+        return model.usd_per_million_prompt_tokens == model.usd_per_million_reply_tokens == 0
+    return model.kind != "comprehend" and not model.uses
 
 
 def print_estimate(book: Book, found: list[Estimate]) -> None:

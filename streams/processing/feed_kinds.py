@@ -13,6 +13,7 @@ from quorum.connectors.feeds.settings import (
     Kind,
     NewsApiFeed,
     RssFeed,
+    SourceFeed,
     WebhookFeed,
     XFeed,
 )
@@ -24,6 +25,7 @@ _FEEDS = {
     XFeed: "quorum.connectors.feeds.x:X",
     NewsApiFeed: "quorum.connectors.feeds.newsapi:NewsApi",
     RssFeed: "quorum.connectors.feeds.rss:Rss",
+    SourceFeed: "quorum.connectors.feeds.source:PolledSource",
     FilesFeed: "quorum.streams.processing.file_feed:Files",
     WebhookFeed: "quorum.connectors.feeds.webhook:Webhook",
 }

@@ -13,11 +13,15 @@ from benchmarks.local_servers import SERVERS, ask, serving
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
 
 
-@pytest.mark.parametrize("program", SERVERS)
-def test_a_small_model_gives_a_valid_vote(program: str, weights: Path, tmp_path: Path) -> None:
+def require(program: str) -> None:
     if shutil.which(program) is None:
         stop = pytest.fail if os.environ.get("QUORUM_REQUIRE_MODEL_SERVERS") == "1" else pytest.skip
         stop(f"no model server: `{program}` is not on the PATH")
+
+
+@pytest.mark.parametrize("program", SERVERS)
+def test_a_small_model_gives_a_valid_vote(program: str, weights: Path, tmp_path: Path) -> None:
+    require(program)
     with serving(program, weights, tmp_path) as endpoint:
         counts = ask(endpoint, tmp_path, questions=1)
     assert (counts.questions, counts.votes) == (1, 1), counts

@@ -210,7 +210,7 @@ class Planner:
         parse_span(draft.start or None, draft.end or None, ("start", "end"))
         options = [word for pair in (("--from", draft.start), ("--to", draft.end)) if pair[1] for word in pair]
         if book.asks_outside:
-            options += ["--cassette", self.workspace.confined({CASSETTE: CASSETTE})[CASSETTE]]
+            options += ["--cassette", self.workspace.confined({CASSETTE: book.replay.cassette or CASSETTE})[CASSETTE]]
         if action == "estimate":
             if not book.asks_outside:
                 raise BookError("the book asks no model that costs money")

@@ -91,7 +91,7 @@ class Venue:
         if self.symbol not in markets:
             near = get_close_matches(self.symbol, markets, 3)
             suggestion = f"; did you mean {' or '.join(near)}?" if near else ""
-            raise VenueError(f"--symbol {printable(self.symbol)}: {self.name} has no such market{suggestion}")
+            raise VenueError(f"{printable(self.symbol)}: {self.name} has no such market{suggestion}")
 
     async def __aexit__(self, *_: object) -> None:
         """Close the connections."""

@@ -31,6 +31,7 @@ class Stock(NamedTuple):
     bars: list[tuple[Any, ...]]
     actions: list[tuple[Any, ...]]
     """Those that a replay cannot apply have None as their value."""
+    name: str = ""
 
 
 def _from_yahoo(symbol: str, since: datetime) -> Stock:
@@ -41,7 +42,8 @@ def _from_yahoo(symbol: str, since: datetime) -> Stock:
     ticker = yfinance.Ticker(symbol)
     table, currency = ticker.history(start=f"{since:%Y-%m-%d}", auto_adjust=False), ticker.history_metadata["currency"]
     whole = "USD" if currency == "USX" else SUBUNITS.get(currency, currency)  # a future's multiplier expects its cents
-    stock, shares, unit = Stock(whole, [], []), 1.0, 100 if currency in SUBUNITS else 1
+    title = printable(ticker.history_metadata.get("longName") or "")
+    stock, shares, unit = Stock(whole, [], [], title), 1.0, 100 if currency in SUBUNITS else 1
     stated, before = distributions(table["Dividends"], table.get("Capital Gains", 0.0)), table["Close"].ffill().shift()
     factors = table["Adj Close"] / table["Close"]
     implied = before * (1 - factors.shift() / factors)
@@ -109,8 +111,8 @@ def fetch_stock(source: str, symbol: str, since: datetime, until: datetime) -> S
     first, end = f"{since:%Y-%m-%d}", f"{until:%Y-%m-%d}"
     bars, actions = ([row for row in rows if first <= row[0] < end] for rows in (stock.bars, stock.actions))
     if not bars:
-        raise ArchiveError(f"{source} has no prices of {symbol} from {first} to {end}; check the symbol and --since")
-    return Stock(stock.currency, bars, actions)
+        raise ArchiveError(f"{source} has no prices of {symbol} from {first} to {end}; check the symbol and the dates")
+    return stock._replace(bars=bars, actions=actions)
 
 
 def write_stock(stock: Stock, root: Path, instrument: str) -> list[Path]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.live_connection import cluster
-from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
+from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
 from quorum.cli.printing import print_json, say
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from quorum.replay.settings import Settings
     from quorum.schemas.book.book import Book
 
-_OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
+_OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine", "yes")
 _OUT = typer.Option(
     help="Folder for the run. Default: runs/BOOK, plus what --set changes, which each replay replaces; none for a RUN."
 )
@@ -53,11 +53,13 @@ def replay(
     without: Annotated[list[str] | None, _WITHOUT] = None,
     added: Annotated[list[str] | None, _WITH] = None,
     rule: Annotated[str | None, typer.Option(help="For a RUN: another rule, built in or a .py file.")] = None,
+    yes: Yes = False,
 ) -> None:
     """Backtest a book, or repeat a run with a change.
 
     A book trades on its archive against a simulated exchange, and gets a report. The same book and archive give the
-    same log, byte for byte. Ctrl-C leaves a readable, partial result.
+    same log, byte for byte. Ctrl-C leaves a readable, partial result. If the book names a cassette that lacks
+    answers, you see their price and confirm it before any model is asked.
 
     A run is repeated on its own period, data and recorded answers, and shown beside the original. No paid model is
     called: a question without a recorded answer goes unanswered, unless it is for a built-in voter.
@@ -74,18 +76,27 @@ def replay(
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     with gc_paused(is_lasting=True):
+        from msgspec.structs import replace
+
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import Settings
-        from quorum.storage.book.files import load_book, run_folder
+        from quorum.schemas.book.book import ReplaySettings
+        from quorum.storage.book.files import cassette_of, load_book, run_folder
 
         span, read = parse_span(start, end), load_book(book, overrides, archive)
         folder, pace = out or run_folder(read, book, overrides), parse_speed(speed)
-        settings = Settings.of(
-            read, book, archive, span, verdicts, cassette=cassette, out=folder, speed=pace, report=report, log=log
-        )
+        own = None if cassette or verdicts or engine != "local" else cassette_of(read, book)
+        output = {"out": folder, "speed": pace, "report": report, "log": log}
+        # A live session has its own period and answers.
+        defaults = replace(read, replay=ReplaySettings()) if engine == "journal" else read
+        settings = Settings.of(defaults, book, archive, span, verdicts, cassette=cassette or own, **output)
     _check_engine(engine, settings)
     if out and not force:
         settings.check_replaceable(read)
+    if own and read.on_unrecorded == "ask":
+        from quorum.cli.model_spending import confirm_recording
+
+        confirm_recording(read, settings, own, yes=yes)
     {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json)
 
 

@@ -11,7 +11,7 @@ from typing import Annotated, Any
 
 import typer
 
-from quorum.cli.options import Overrides, refuse_options
+from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
 from quorum.cli.printing import say, tell
 
 _NO_SHORTS = (
@@ -23,6 +23,15 @@ _NO_SHORTS = (
 def new(
     ctx: typer.Context,
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py", help="File to write.")],
+    ticker: Annotated[str, typer.Option(help="Download this stock or coin: NVDA, BTC, SOL/USDT@binance.")] = "",
+    model: Annotated[list[str] | None, typer.Option(help=f"With --ticker: a voter; repeatable. {MODEL_FORMS}")] = None,
+    start: Annotated[str, typer.Option("--from", help="With --ticker: first day. Default: 90 days before --to.")] = "",
+    end: Annotated[str, typer.Option("--to", help="With --ticker: end, exclusive. Default: today.")] = "",
+    news: Annotated[
+        list[str] | None,
+        typer.Option(help="With --ticker: alpaca, finnhub or gdelt. Default: those with keys, or gdelt."),
+    ] = None,
+    called: Annotated[str, typer.Option("--name", help="With --ticker: what the news calls it.")] = "",
     instrument: Annotated[
         list[str] | None, typer.Option(help="SYMBOL@venue; repeatable. Default: all in the archive.")
     ] = None,
@@ -50,6 +59,11 @@ def new(
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
+    With --ticker, it downloads daily prices, news and statements into archives/BOOK, and the models' vote decides.
+    No model is called yet. See docs/ticker.md.
+
+    Example: quorum new nvda.yaml --ticker NVDA --from 2025-01-01 --model anthropic:claude-haiku-4-5
+
     With --like or --set, the book has no comments. A copy has no `accounts`.
 
     Example: quorum new small.yaml --like runs/btc --set risk.order_pct=5
@@ -73,6 +87,13 @@ def new(
         write_strategy(book, rule or "rsi_reversion", force=force)
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
+    if ticker:
+        from quorum.cli.book.ticker import Request, write_ticker_book
+
+        refuse_options(ctx, "--ticker", "instrument", "mode", "rule", "archive", "full", "like", "overrides")
+        write_ticker_book(book, name, Request(ticker, called, model or [], news or [], start, end), force=force)
+        return
+    refuse_options(ctx, "a book without --ticker", "model", "start", "end", "news", "called")
     if like:
         from quorum.storage.book.copying import copied, settings_like
 

@@ -56,7 +56,12 @@ def data(
         str | None, typer.Option(help="Date by which all those texts were written, UTC. Required with --labeled.")
     ] = None,
     teacher: Annotated[str, typer.Option(help="Learn this model's recorded answers instead of the outcomes.")] = "",
-    horizon_min: Annotated[int, typer.Option(min=1, max=WEEK_MIN, help="How far ahead a vote looks.")] = 60,
+    horizon_min: Annotated[
+        int | None,
+        typer.Option(
+            min=1, max=WEEK_MIN, help="How far ahead a vote looks. Default: an hour, or to the next question."
+        ),
+    ] = None,
     validation_from: Annotated[str | None, typer.Option(help="Start of the validation period, UTC.")] = None,
     test_from: Annotated[
         str | None, typer.Option(help="Start of the test period. By default, each period has a tenth of the examples.")
@@ -84,7 +89,7 @@ def data(
         raise BookError("set both --validation-from and --test-from, or neither")
     starts = None if first is None or second is None else (first, second)
     recipe = Recipe(
-        runs or (), labeled or (), parse_time(labeled_until) or 0, teacher, horizon_min * MS_PER_MIN, starts
+        runs or (), labeled or (), parse_time(labeled_until) or 0, teacher, (horizon_min or 0) * MS_PER_MIN, starts
     )
     with fetch_progress("reading", len(recipe.runs) + len(recipe.labeled) + 1) as advance:
         manifest = build_examples(recipe, out, lambda: advance(1))

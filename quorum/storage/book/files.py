@@ -30,6 +30,7 @@ from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.prompt_file import prompt_of
 from quorum.storage.book.read_errors import reading
 from quorum.storage.book.universe import with_archive, with_universe, without_places
+from quorum.storage.time_span import parse_time
 from quorum.strategies.library import library
 
 BUILT_IN = "ema_cross", "none", "portfolio_vote", "external"
@@ -275,6 +276,21 @@ def archive_of(book: Book, path: Path, option: str | None) -> Path | str:
     if not book.archive:
         raise BookError(f"{path}: has no archive; set `archive` in the book, or use --archive PATH")
     return book.archive if book.archive.startswith(S3_PREFIX) else path.parent / book.archive
+
+
+def period_of(book: Book, given: tuple[int | None, int | None]) -> tuple[int | None, int | None]:
+    """Return the start and end of a replay, in ns: those given, or else the book's. Raises BookError if it is empty."""
+    start = parse_time(book.replay.start or None) if given[0] is None else given[0]
+    end = parse_time(book.replay.end or None) if given[1] is None else given[1]
+    if start is not None and end is not None and end <= start:
+        own = f"replay.from is {book.replay.start}" if given[0] is None else f"replay.to is {book.replay.end}"
+        raise BookError(f"book {book.name}: {own}, which leaves nothing to replay; give both --from and --to")
+    return start, end
+
+
+def cassette_of(book: Book, path: Path) -> Path | None:
+    """Return the cassette that the book in the file `path` names, if it asks a model that needs one."""
+    return path.parent / book.replay.cassette if book.replay.cassette and book.asks_outside else None
 
 
 def run_folder(book: Book, path: Path, overrides: Sequence[str] | None = None) -> Path:

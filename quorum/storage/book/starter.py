@@ -92,6 +92,39 @@ def book_yaml(
     return f"# yaml-language-server: $schema={schema}\n# {about}{more}\n{text}"
 
 
+def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted) -> str:
+    """Return the YAML of a book in which the vote decides once a day.
+
+    `settings` has its name, archive, replay, follow, instruments and models. A second instrument is the market.
+    """
+    models, (_, *market) = settings["models"], settings["instruments"]
+    analysts = {"models": list(models)} | ({"market": market[0]["id"]} if market else {})
+    text = _text(
+        (f"name: {_flow(settings['name'])}", ""),
+        (f"archive: {_flow(settings['archive'])}", "what was downloaded"),
+        ("replay:", "the period, and where answers are kept so that each is paid once"),
+        (f"  {_flow(settings['replay'])}", ""),
+        (f"follow: {_flow(settings['follow'])}", "live sources, for `quorum paper`"),
+        (f"currency: {_flow(fitted.currency)}", ""),
+        (f"cash: {fitted.cash}", ""),
+        (f"periods_per_year: {fitted.periods_per_year}", "trading days, for annualized metrics"),
+        ("instruments:", "with `shortable: false`, SELL only closes the position"),
+        *((f"  - {_flow(each)}", "") for each in settings["instruments"]),
+        (f"features: {{bar_s: {fitted.bar_s}}}", "one bar and one question a day"),
+        ("models:", "each may get its own `role` and `inputs`"),
+        *((f"  {_flow(name)}: {_flow(each)}", "") for name, each in models.items()),
+        (f"analysts: {_flow(analysts)}", ""),
+        (f"consensus: {{agree: {len(models) // 2 + 1}}}", "votes needed for a signal"),
+        ("strategy:", ""),
+        ("  rule: none", "the vote alone decides"),
+        ("  stop_atr: 3.0", "stop-loss, in average true ranges from the entry"),
+        ("budget: {per_day_usd: 10}", "for all models, per real day, also in a backtest"),
+        *_limits(fitted, has_portfolio=False),
+        (f"venue: {_flow(COSTS)}", "simulated costs; state your broker's"),
+    )
+    return f"# yaml-language-server: $schema={SCHEMA_FILE}\n# Run it: quorum replay {file.name}\n{text}"
+
+
 def shortened(path: Path, text: str) -> dict[Path, str]:
     """Return the files of a starter book by path: the book, and its instruments if it is too long with them."""
     if text.count("\n") <= MAX_LINES:
@@ -103,14 +136,19 @@ def shortened(path: Path, text: str) -> dict[Path, str]:
     return {path: before + reference + after, listed: about + dedent(instruments)}
 
 
+def check_new_book(path: Path, *, force: bool) -> None:
+    """Raise BookError if the file exists and `force` is off."""
+    if path.exists() and not force:
+        raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
+
+
 def write_book(files: Mapping[Path, str], *, force: bool) -> None:
     """Write the files of a book, and the JSON Schema beside them.
 
     Raises BookError if one exists and `force` is off, or cannot be written.
     """
     for path in files:
-        if path.exists() and not force:
-            raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
+        check_new_book(path, force=force)
     book = next(iter(files))
     with FileAccess(book, "written", BookError):
         book.parent.mkdir(parents=True, exist_ok=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from pathlib import Path
 
@@ -151,3 +152,24 @@ def test_a_full_order_pays_at_least_the_minimum_fee(least: int, quantity: Decima
     risk = replace(book.risk, order_pct=10.0, order_quantity=quantity)
     book = replace(book, cash=Decimal(100_000), risk=risk, venue=replace(book.venue, min_fee=Decimal(least)))
     assert round_trip_bps(book, book.instruments[0], 100.0) == pytest.approx(bps)
+
+
+def test_a_daily_run_learns_each_session_from_its_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each day opens far higher and then loses 1: a model that has read the night's news cannot earn the gap."""
+    monkeypatch.chdir(tmp_path)
+    days = [day for n in range(56) if (day := date(2024, 4, 1) + timedelta(n)).weekday() < 5]
+    opens = {day: 100 + 3 * n for n, day in enumerate(days)}
+    rows = (f"{day},{price},{price},{price - 1},{price - 1},1000000" for day, price in opens.items())
+    Path("ACME.csv").write_text("\n".join(["date,open,high,low,close,volume", *rows]))
+    Path("book.yaml").write_text(
+        "{name: daily, archive: archive, instruments: [{id: ACME@file, calendar: XNYS}], features: {bar_s: 86400},"
+        " strategy: {rule: none}, models: {one: {kind: coin}}, analysts: {models: [one]}, consensus: {agree: 1}}"
+    )
+    for line in ("import ACME.csv", "replay book.yaml --out run --no-report", "models train data run --out examples"):
+        assert (done := quorum(*line.split())).code == 0, done
+    assert read_manifest(Path("examples")).horizon_ms == 86_400_000
+    outcomes = [each for each in read_split(Path("examples"), "train") if each.kind == "outcome"]
+    returns = {datetime.fromtimestamp(each.at // 10**9, UTC).date(): each.return_pct for each in outcomes}
+    assert {day.weekday() for day in returns} == {0, 1, 2, 3, 4}
+    assert returns == pytest.approx({day: -100 / opens[day] for day in returns})
+    assert "--horizon-min" in refusal("models", "train", "data", "run", "--out", "other", "--horizon-min", "60")

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.untrusted_paths import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
@@ -18,6 +19,7 @@ from quorum.research.learning.data.headlines import headline_examples
 from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
 from quorum.research.learning.data.splitting import default_starts, split_examples
 from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import check_new
 from quorum.storage.log import log_sha256_of
@@ -25,6 +27,7 @@ from quorum.storage.replay_inputs import Replayed, local_places
 from quorum.storage.rundir import RunDir
 
 SOURCE_DIGITS = 16
+MS_PER_MIN = 60_000
 
 
 class Recipe(NamedTuple):
@@ -35,7 +38,8 @@ class Recipe(NamedTuple):
     labeled_until: int = 0
     teacher: str = ""
     """Model whose answers label the questions, instead of their outcomes."""
-    horizon_ms: int = 3_600_000
+    horizon_ms: int = 0
+    """How far ahead an outcome is measured, in trading time; 0 follows the books of the runs."""
     starts: tuple[int, int] | None = None
     """Start of the validation and of the test period; by default, each has a tenth of the dated examples."""
 
@@ -43,6 +47,8 @@ class Recipe(NamedTuple):
 def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = lambda: None) -> Manifest:
     """Write a new folder of examples. Raises ArchiveError, and writes nothing, if a split would be empty."""
     check_new(out)
+    runs = [_with_full_log(root) for root in recipe.runs]
+    recipe = recipe._replace(horizon_ms=recipe.horizon_ms or _horizon_ms([run.book() for run in runs]))
     found: list[Example | None] = []
     sources: dict[str, str] = {}
     for path in recipe.labeled:
@@ -50,15 +56,17 @@ def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = la
         sources[source] = path.name
         found += headline_examples(path, source, recipe.labeled_until)
         on_source()
-    for root in recipe.runs:
-        run = RunDir(root)
-        if run.log_mode() != "full":
-            raise ArchiveError(f"{root}: is not a run with a full log; replay a book with --log full")
-        source = log_sha256_of(root)[:SOURCE_DIGITS]
+    for run in runs:
+        source = log_sha256_of(run.root)[:SOURCE_DIGITS]
         sources[source] = run.book().name
         found += _of_run(run, source, recipe)
         on_source()
     examples = [example for example in found if example is not None]
+    if len(examples) < len(found) and not any(example.kind == "outcome" for example in examples):
+        raise ArchiveError(
+            f"no question has a price after {recipe.horizon_ms // MS_PER_MIN:,} minutes; set --horizon-min to a"
+            " multiple of the time between questions, and replay a live session of daily bars first"
+        )
     validation_from, test_from = recipe.starts or default_starts(examples)
     splits, dropped = split_examples(examples, validation_from, test_from)
     dropped["no price after the horizon"] = len(found) - len(examples)
@@ -81,18 +89,32 @@ def build_examples(recipe: Recipe, out: Path, on_source: Callable[[], None] = la
     return write_examples(out, splits, manifest)
 
 
+def _with_full_log(root: Path) -> RunDir:
+    if (run := RunDir(root)).log_mode() != "full":
+        raise ArchiveError(f"{root}: is not a run with a full log; replay a book with --log full")
+    return run
+
+
+def _horizon_ms(books: Sequence[Book]) -> int:
+    """Return an hour, or the longest time between two questions: a later question has the outcome's price."""
+    between_ms = (max(book.analysts.every_min * MS_PER_MIN, book.features.bar_s * 1000) for book in books)
+    return max([60 * MS_PER_MIN, *between_ms])
+
+
 def _of_run(run: RunDir, source: str, recipe: Recipe) -> Iterator[Example | None]:
     if recipe.teacher:
         yield from teacher_examples(run, source, recipe.teacher)
         return
-    yield from outcome_examples(run, source, recipe.horizon_ms * NS_PER_MS)
+    yield from outcome_examples(run, source, recipe.horizon_ms * NS_PER_MS, _frames(run))
     yield from explanation_examples(run, source)
+    yield from concept_examples(_frames(run), run.book().features.bar_s, source)
+
+
+def _frames(run: RunDir) -> Iterator[Frame]:
     if (replayed := Replayed.read(run.root)) is None:  # a live session's folder names no archive
         return
     is_remote = replayed.archive.startswith(S3_PREFIX)
     places = [place_of(replayed.archive)] if is_remote else local_places(replayed.archive, run.root)
     if not places:
         raise ArchiveError(f"{run.root}: its archive {replayed.archive} is gone; restore it, or replay the book again")
-    book = run.book()
-    archive = open_archive(places[0], book, replayed.start_ns, replayed.end_ns)
-    yield from concept_examples(archive.unsplit_frames(), book.features.bar_s, source)
+    yield from open_archive(places[0], run.book(), replayed.start_ns, replayed.end_ns).unsplit_frames()

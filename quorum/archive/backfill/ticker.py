@@ -1,0 +1,138 @@
+"""Tells which market a ticker such as `NVDA` or `BTC` means, and downloads its daily bars."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import NamedTuple
+
+from quorum.archive.backfill.progress import BackfillRequest, Span
+from quorum.archive.backfill.stocks import fetch_stock, write_stock
+from quorum.archive.importers.run import import_files
+from quorum.archive.importers.settings import Settings
+from quorum.archive.instruments.evidence import Evidence
+from quorum.archive.instruments.names import listing
+from quorum.connectors.environment import VARIABLES
+from quorum.connectors.external_data import printable
+from quorum.connectors.keys import ALPACA_KEYS
+from quorum.connectors.store.opening import open_store
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.errors import ArchiveError
+
+STOCK_SOURCES = ("alpaca", "yahoo")
+BARE_COINS = ("BTC", "ETH")
+"""Any other coin needs its quote currency, because SOL, LINK and LTC are also the tickers of companies."""
+COIN_NAMES = {
+    "ADA": "Cardano",
+    "BCH": "Bitcoin Cash",
+    "BTC": "Bitcoin",
+    "DOGE": "Dogecoin",
+    "DOT": "Polkadot",
+    "ETH": "Ethereum",
+    "LINK": "Chainlink",
+    "LTC": "Litecoin",
+    "SOL": "Solana",
+}
+_FORM = re.compile(r"(?P<base>[A-Z0-9][A-Z0-9.&-]{0,19}?)(?:(?:/|-(?=USD))(?P<quote>[A-Z]{3,5}))?(?:@(?P<venue>\w+))?")
+
+
+class Ticker(NamedTuple):
+    """A stock or a coin, and the source of its prices."""
+
+    base: str
+    venue: str
+    quote: str = "USD"
+    """A coin's currency. That of a stock comes with its prices."""
+
+    @property
+    def is_coin(self) -> bool:
+        """Whether its venue is a crypto exchange."""
+        return self.venue not in STOCK_SOURCES
+
+    @property
+    def is_us_stock(self) -> bool:
+        """Whether it is a stock without the suffix of a foreign exchange."""
+        return not (self.is_coin or _is_foreign(self.base))
+
+    @property
+    def market(self) -> Ticker | None:
+        """What models compare it with: SPY for a US stock, and Bitcoin for a coin."""
+        base = "BTC" if self.is_coin else "SPY" if self.is_us_stock else self.base
+        return None if base in (self.base, self.quote) else self._replace(base=base)
+
+
+class Prices(NamedTuple):
+    """What a download of prices has found."""
+
+    instrument: str
+    name: str
+    """Of the company or coin; empty if the source does not tell."""
+    warnings: list[str]
+
+
+def parse_ticker(text: str) -> Ticker:
+    """Parse `NVDA`, `7203.T`, `BTC`, `SOL-USD` or `SOL/USDT@okx`. Raises ArchiveError. Sends no request.
+
+    A US stock comes from Alpaca if one of its keys is set, and any other from Yahoo. A coin comes from Coinbase if it
+    is quoted in dollars, and otherwise from Binance.
+    """
+    if not (found := _FORM.fullmatch(text.upper())):
+        raise ArchiveError(f"--ticker {printable(text)}: write a stock like NVDA, or a coin like SOL/USD[@EXCHANGE]")
+    base, quote = found["base"], found["quote"] or "USD"
+    if found["venue"]:
+        return Ticker(base, found["venue"].lower(), quote)
+    if found["quote"] or base in BARE_COINS:
+        return Ticker(base, "coinbase" if quote == "USD" else "binance", quote)
+    if base in COIN_NAMES:
+        raise ArchiveError(f"--ticker {base}: write {base}/USD for {COIN_NAMES[base]}, or {base}@yahoo for a stock")
+    return Ticker(base, "alpaca" if any(map(VARIABLES.get, ALPACA_KEYS)) and not _is_foreign(base) else "yahoo")
+
+
+def _is_foreign(symbol: str) -> bool:
+    return "." in symbol and bool(listing(symbol)[1])
+
+
+def download_prices(ticker: Ticker, span: Span, into: Path) -> Prices:
+    """Write the daily bars of a span, in ns, and a stock's corporate actions to an archive.
+
+    Raises ArchiveError or VenueError if the source does not know the ticker, or cannot be reached.
+    """
+    return asyncio.run(_of_coin(ticker, span, into)) if ticker.is_coin else _of_stock(ticker, span, into)
+
+
+def _of_stock(ticker: Ticker, span: Span, into: Path) -> Prices:
+    stock = fetch_stock(ticker.venue, ticker.base, *(datetime.fromtimestamp(at / NS_PER_S, UTC) for at in span))
+    instrument = f"{ticker.base}/{stock.currency}@{ticker.venue}"
+    facts = {"kind": "stock"} | ({"exchange": "US"} if ticker.is_us_stock else {})
+    settings = Settings(kind="auto", instrument=instrument, define=facts, interval_ns=NS_PER_DAY, max_lost_pct=100)
+    reports = list(import_files(write_stock(stock, into, instrument), into, settings))
+    warnings = [f"{each.rows:,} rows are dropped: {why}" for one in reports for why, each in one.dropped.items()]
+    warnings += (f"the {action} of {day} is left out" for day, action, value in stock.actions if value is None)
+    return Prices(instrument, stock.name, warnings)
+
+
+async def _of_coin(ticker: Ticker, span: Span, into: Path) -> Prices:
+    from quorum.archive.backfill.exchange_history import Venue, connect  # noqa: PLC0415 - a stock needs no ccxt
+    from quorum.archive.backfill.run import backfill, define_market  # noqa: PLC0415
+
+    symbol, store = f"{ticker.base}/{ticker.quote}", open_store(str(into))
+    request = BackfillRequest(
+        exchange=ticker.venue,
+        symbol=symbol,
+        kind="bars",
+        timeframe="1d",
+        interval_ns=NS_PER_DAY,
+        instrument=f"{symbol}@{ticker.venue}",
+        since_ns=span[0],
+        until_ns=span[1],
+    )
+    async with Venue(connect(ticker.venue), symbol) as venue:
+        outcome = await backfill(venue, store, request)
+        if not define_market(store, request, venue.facts(), Evidence({})):
+            raise ArchiveError(f"{ticker.venue} has no prices of {symbol} in this period; choose a later one")
+    warnings = [f"{each.rows:,} rows are dropped: {why}" for why, each in outcome.dropped.items()]
+    if outcome.gaps and outcome.gaps.holes:
+        warnings.append(f"some days are missing; `quorum data check {into}` lists them")
+    return Prices(request.instrument, COIN_NAMES.get(ticker.base, ""), warnings)

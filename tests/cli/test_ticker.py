@@ -1,0 +1,211 @@
+"""From a ticker to a verdict in two commands, and on to paper trading. Every service is a server on this machine."""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from benchmarks.scripted_model import Scripted, scripted
+from quorum.archive.backfill import exchange_history
+from quorum.archive.backfill.ticker import parse_ticker
+from quorum.connectors.keys import ALPACA_KEYS
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.market import QuoteTicked, SeriesPublished
+from quorum.schemas.events.texts import NewsPublished
+from quorum.storage.book.files import load_book
+from quorum.storage.log import JOURNAL, log_sha256_of
+from quorum.storage.rundir import RunDir
+from quorum.testkit.venue.server import serve
+from quorum.testkit.venue.simulation import Simulation
+from tests.cli.commands import quorum, refusal
+from tests.cli.tickers import NEW, sources
+from tests.connectors.backfill.fetching import unthrottled
+from tests.connectors.sources.services import KEYS, Article, Report, Services
+from tests.embedded.test_paper import await_entries, paper
+from tests.patience import PATIENCE_S
+
+RUN = Path("runs/nvda")
+
+
+@pytest.fixture
+def services(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Services]:
+    with sources(tmp_path, monkeypatch) as served:
+        yield served
+
+
+@pytest.fixture
+def model() -> Iterator[Scripted]:
+    with scripted() as server:
+        yield server
+
+
+def voter(model: Scripted, name: str = "vllm:free") -> tuple[str, str]:
+    return "--model", f"{name}@{model.settings['endpoint']}"
+
+
+def succeed(*arguments: str | Path) -> str:
+    done = quorum(*arguments)
+    assert done.code == 0, done
+    return done.out
+
+
+def questions(model: Scripted) -> list[str]:
+    """Return the distinct questions in the order of their dates."""
+    asked: set[str] = {each["messages"][-1]["content"] for each in model.requests}
+    return sorted(asked, key=lambda text: text.partition("day 20")[2])
+
+
+def ago(**span: int) -> str:
+    return f"{datetime.now(UTC) - timedelta(**span):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def test_two_commands_give_a_verdict_that_is_paid_once(services: Services, model: Scripted) -> None:
+    said = succeed(*NEW, *voter(model, "openai:gpt-4o-mini"), *voter(model))
+    assert "2 from gdelt" in said
+    assert "2024-03-06 to 2024-03-08" in said
+    unconfirmed = quorum("replay", "nvda.yaml")
+    assert (unconfirmed.code, model.requests) == (2, [])
+    assert "likely USD" in unconfirmed.err
+
+    services.requests.clear()
+    succeed("replay", "nvda.yaml", "--yes")
+    asked = questions(model)
+    assert len(model.requests) == 2 * len(asked) == 8  # before the opens of Tuesday to Friday
+    assert ["carmaker" in each for each in asked] == [True, False, False, False]
+    assert ["Lisbon" in each for each in asked] == [False, True, False, False]
+    assert [("22.1" in each, "19.7" in each) for each in asked] == [(True, False)] * 2 + [(False, True)] * 2
+    (fill,) = RunDir(RUN).events(JOURNAL, OrderFilled)
+    assert (fill.side, round(fill.price, 1)) == ("buy", Decimal(165))  # Tuesday's open
+    assert (RUN / "report.html").is_file()
+
+    first = log_sha256_of(RUN)
+    succeed("replay", "nvda.yaml")
+    assert log_sha256_of(RUN) == first
+    succeed("audit", RUN)
+    sweep = "sweep", "nvda.yaml", "--workers", "1", "--vary"
+    assert "no recorded answer" not in succeed(*sweep, "risk.order_pct=5,10")
+    assert "no recorded answer" in quorum(*sweep, "analysts.sample=1,2").out  # it only reads the book's cassette
+    assert (len(model.requests), services.requests) == (8, [])
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ("--model anthropic:claude-haiku-4-5", "ANTHROPIC_API_KEY"),
+        ("--news finnhub", "FINNHUB_API_KEY"),
+        ("--ticker NVDIA", "no prices of NVDIA"),
+        ("--ticker SOL", "SOL/USD for Solana"),
+        ("--ticker ../x", "write a stock like NVDA"),
+        ("--from 2024-03-04T12:00", "whole days"),
+        ("--from 2099-01-01 --to 2099-02-01", "no day that has ended"),
+        ("--rule ema_cross", "does not apply to --ticker"),
+    ],
+)
+def test_a_mistake_gets_one_sentence_and_leaves_nothing(
+    services: Services, model: Scripted, options: str, words: str
+) -> None:
+    assert words in refusal(*NEW, *voter(model), *options.split())
+    assert (services.requests, model.requests, [*Path().glob("**/nvda*")]) == ([], [], [])
+
+
+@pytest.mark.usefixtures("services")
+def test_nothing_is_asked_about_a_period_without_news(model: Scripted) -> None:
+    assert "no news about Nvidia from 2024-03-07" in refusal(*NEW, *voter(model), "--from", "2024-03-07")
+    succeed(*NEW, *voter(model))
+    assert "no news in this period" in refusal("replay", "nvda.yaml", "--from", "2024-03-07", "--yes")
+    assert "replay.to is 2024-03-09" in refusal("replay", "nvda.yaml", "--from", "2024-04-01")
+    assert "below the book's" in refusal("replay", "nvda.yaml", "--set", "replay.cassette=a/../../b")
+    assert model.requests == []
+
+
+@pytest.mark.usefixtures("services")
+def test_keys_choose_the_sources(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in KEYS.items():
+        monkeypatch.setenv(name, value)
+    assert "lists no company" in succeed(*NEW, "--model", "finance", "--ticker", "SPY")
+    book = load_book(Path("nvda.yaml"))
+    assert ([each.id for each in book.instruments], book.follow) == (["SPY/USD@alpaca"], ("alpaca", "finnhub"))
+    monkeypatch.delenv("EDGAR_IDENTITY")
+    assert "EDGAR_IDENTITY" in succeed("new", "other.yaml", *NEW[2:], "--model", "finance")
+
+
+@pytest.mark.parametrize(
+    ("text", "meant"),
+    [
+        ("brk-b", "BRK-B alpaca USD"),
+        ("7203.T", "7203.T yahoo USD"),
+        ("BTC", "BTC coinbase USD"),
+        ("BTC@yahoo", "BTC yahoo USD"),
+        ("SOL-USD", "SOL coinbase USD"),
+        ("SOL/USDT", "SOL binance USDT"),
+        ("ETH/EUR@kraken", "ETH kraken EUR"),
+    ],
+)
+def test_a_ticker_names_its_market(text: str, meant: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(ALPACA_KEYS[0], "key")
+    assert " ".join(parse_ticker(text)) == meant
+
+
+def venue(exchange: str, symbol: str) -> Simulation:
+    settings: dict[str, Any] = {"fee_bps": Decimal(0), "fee_in": "quote", "volatility_pct": 1, "seed": 1}
+    simulation = Simulation(exchange, {symbol: Decimal(500)}, {}, {}, **settings)
+    simulation.invent_past()
+    return simulation
+
+
+def trade_on_paper(book: str, url: str, services: Services, feed: str, headline: str, *changes: str) -> None:
+    """Let a headline lead to a fill. Its source is polled every second, and the models are asked at once."""
+    Path("feeds.yaml").write_text(f"feeds: {{news: {{kind: source, poll_s: 1, {feed}}}}}")
+    options = (f"--set={each}" for each in ("analysts.on_news=true", *changes))
+    with paper(f"{book}.yaml", "--venue-url", url, "--feeds", "feeds.yaml", *options) as process:
+        await_entries(process, book, QuoteTicked, 2)
+        await_entries(process, book, SeriesPublished, int(book == "nvda"))
+        services.articles.append(Article(ago(minutes=20), headline))
+        await_entries(process, book, NewsPublished)
+        await_entries(process, book, OrderFilled)
+        process.send_signal(signal.SIGINT)
+        assert process.wait(PATIENCE_S) == 0
+    succeed("books", "export", book, "--out", "live")
+    succeed("audit", "live")
+
+
+@pytest.mark.slow
+def test_a_coin_is_replayed_and_trades_on_paper(
+    services: Services, model: Scripted, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    services.articles.append(Article(ago(days=3), "A pension fund buys Bitcoin"))
+    with serve(venue("coinbase", "BTC/USD").answer) as url:
+        monkeypatch.setattr(exchange_history, "connect", lambda name: unthrottled(name, {"rest": url}))
+        new = "new", "btc.yaml", "--from", ago(days=5)[:10], *voter(model), "--ticker"
+        assert "did you mean BTC/USD" in refusal(*new, "BTX/USD")
+        succeed(*new, "BTC")
+        succeed("replay", "btc.yaml")
+        assert sum("pension fund" in each for each in questions(model)) == 1
+        assert next(RunDir(Path("runs/btc")).events(JOURNAL, OrderFilled)).side == "buy"
+        succeed("audit", "runs/btc")
+        feed = "source: gdelt, instrument: BTC/USD@coinbase, name: Bitcoin, is_coin: true"
+        trade_on_paper("btc", url, services, feed, "A bank offers Bitcoin to its clients")
+    assert "A bank offers" in str(model.requests[-1])
+
+
+@pytest.mark.slow
+def test_a_stock_trades_on_paper_with_news_and_statements(
+    services: Services, model: Scripted, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ALPACA_KEYS:
+        monkeypatch.setenv(name, KEYS[name])
+    succeed(*NEW, *voter(model))
+    revenue = "Revenues", ago(days=130)[:10], ago(days=40)[:10], 33.3e9
+    services.filings.append(Report(ago(days=10)[:-1], "10-Q", [revenue]))
+    # The test venue has one stock, and the test runs at any hour.
+    changes = "instruments=[{id: NVDA/USD@alpaca, calendar: 24/7}]", "analysts.market=''"
+    with serve(venue("alpaca", "NVDA").answer) as url:
+        feed = "source: alpaca, instrument: NVDA/USD@alpaca"
+        trade_on_paper("nvda", url, services, feed, "Nvidia presents a chip", *changes)
+    assert all(each in str(model.requests[-1]) for each in ("Nvidia presents a chip", "33.3"))

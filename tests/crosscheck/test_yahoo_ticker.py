@@ -1,0 +1,66 @@
+"""A book that `quorum new --ticker` writes without a key gets its past and live prices through the real yfinance."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.connectors.feeds.ccxt_exchange import make_venue
+from quorum.connectors.feeds.from_instruments import implied_feeds
+from quorum.schemas.base import NS_PER_S
+from quorum.storage.book.files import load_book
+from quorum.streams.ops.feed_history import history_ends, venue_histories
+from quorum.streams.processing.feed_kinds import open_feed
+from tests.cli.commands import quorum
+from tests.connectors.sources.services import Article, Services
+from tests.contracts.feeds import Listener
+from tests.crosscheck.test_stock_downloads import OPENS, serve_yahoo
+
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning:yfinance")  # its own use of pandas
+CHART = {
+    "meta": {
+        "currency": "USD",
+        "longName": "Spider Trust, Inc.",
+        "instrumentType": "EQUITY",
+        "exchangeTimezoneName": "America/New_York",
+        "validRanges": ["1d", "5d"],
+        "tradingPeriods": [
+            [{"timezone": "EDT", "start": at, "end": at + 23_400, "gmtoffset": -14_400}] for at in OPENS
+        ],
+    },
+    "timestamp": OPENS,
+    "indicators": {"quote": [{name: [50, 51, 52, 53, 54] for name in ("open", "high", "low", "close", "volume")}]},
+}
+
+
+def test_on_friday_morning_it_gets_each_finished_day_once_and_the_last_price(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    serve_yahoo(monkeypatch, tmp_path, {"chart": {"result": [CHART], "error": None}})
+    with Services() as services:
+        monkeypatch.setenv("QUORUM_SOURCES_URL", services.environment["QUORUM_SOURCES_URL"])
+        services.articles.append(Article("2024-04-03T12:00:00Z", "Spider Trust grows"))
+        options = "--ticker SPY@yahoo --news gdelt --from 2024-04-02 --to 2024-04-05 --model finance"
+        assert (done := quorum("new", tmp_path / "spy.yaml", *options.split())).code == 0, done
+    book, now_s = load_book(tmp_path / "spy.yaml"), OPENS[-1] + 30
+    assert (book.instruments[0].name, book.instruments[0].calendar) == ("Spider Trust", "XNYS")
+
+    async def listen() -> None:
+        async with listener.running() as task:
+            await listener.until(lambda: len(listener.events) > 1, task, "Thursday's bar and a quote")
+
+    monkeypatch.setattr("quorum.connectors.feeds.yahoo.YahooStocks.milliseconds", lambda _: 1000 * now_s)
+    feeds: Any = implied_feeds(book, {})
+    (history,) = venue_histories(book, feeds, now_s * NS_PER_S, "me")
+    listener: Any = Listener(open_feed("yahoo", feeds["yahoo"]))
+    listener.sink.now = lambda: now_s * NS_PER_S
+    listener.sink.since.update(history_ends([history]))
+    asyncio.run(listen())
+    bar, quote = listener.events
+    assert [each.close for each in (*history.bars, bar)] == [50, 51, 52, 53]
+    assert (quote.key, quote.bid, quote.ask) == ("SPY/USD@yahoo", 54, 54)
+    now_s += 600  # no trade since, as when the market is closed
+    assert asyncio.run(make_venue(feeds["yahoo"]).fetch_bids_asks(["SPY/USD"])) == {}

@@ -256,7 +256,7 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
     """Most that the book can fill, in percent of a bar's or trade's volume. Null sets no limit."""
     stop_overrun_pct: PercentOfAll | None = None
     """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price.
-    Null is 15 on bars of a minute, and falls with the square root of their length."""
+    Null is 15 on bars of a minute, and falls with the square root of their length; with `slippage_bps` at 0 it is 0."""
     fees: Annotated[dict[str, Fees], MANY] = {}
     """Costs that differ, by the venue's name after `@` or by an instrument's id. What an entry leaves out is as at its
     venue, or as above. Risk and `execution.route` reckon with them, also with real money."""
@@ -412,12 +412,12 @@ class Book(Section, frozen=True, kw_only=True):
 
         A routed symbol counts once, and so does a chain of futures. A universe counts only its present members.
         """
-        symbols = {
+        leads = {
             listings[0]
             for each, listings in zip(self.instruments, self.listings, strict=True)
             if each.traded and each.is_member(now) and (not each.expiry or self.is_current(each, now))
         }
-        return 100 / max(len(symbols), 1)
+        return 100 / max(len(leads), 1)
 
     def basket_s(self, venue: str) -> int:
         """Return how many seconds an executor takes to enter all of a venue's instruments at once."""

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from benchmarks.pinned import pinned
 from quorum.agents.common.frame import BAR
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_DAY, Event
@@ -227,18 +228,20 @@ def market(names: tuple[str, str], commands: tuple[Event, ...] = (), last_day: i
             row = Row(opened_at + NS_PER_DAY, BAR, sorted(names).index(name), opened_at, opened_at + NS_PER_DAY, values)
             rows.append(row)
     book = parse_book(
-        {
-            "name": "days",
-            "instruments": [
-                {"id": name, "lot_size": 1, "min_notional": 1, "shortable": False} for name in sorted(names)
-            ],
-            "features": {"ema_fast": 1, "ema_slow": 2, "bar_s": 86_400},
-            "strategy": {"mode": "advisory"},
-            "mark_every_min": 1440,
-            "risk": {"order_quantity": 500, "max_position_pct": 80.0, "max_price_age_s": 86_400},
-            "breakers": {"max_daily_loss_pct": 5.0, "flash_move_pct": None},
-            "venue": {"latency_ms": 0},
-        }
+        pinned(
+            {
+                "name": "days",
+                "instruments": [
+                    {"id": name, "lot_size": 1, "min_notional": 1, "shortable": False} for name in sorted(names)
+                ],
+                "features": {"ema_fast": 1, "ema_slow": 2, "bar_s": 86_400},
+                "strategy": {"mode": "advisory"},
+                "mark_every_min": 1440,
+                "risk": {"order_quantity": 500, "max_position_pct": 80.0, "max_price_age_s": 86_400},
+                "breakers": {"max_daily_loss_pct": 5.0, "flash_move_pct": None},
+                "venue": {"latency_ms": 0},
+            }
+        )
     )
     return run(Scenario(0, book, market_of(rows, tuple(sorted(names))), list(commands)))
 

@@ -68,7 +68,15 @@ def unvoted_scenario_of(seed: int) -> Scenario:
 
 @pytest.mark.parametrize("seed", sorted({*range(sized(10, nightly=500)), *FOUND_FAULTS, *FOUND_IN_CHECKERS}))
 def test_no_mix_of_features_breaks_an_invariant(seed: int) -> None:
-    assert check_seed(seed, **mixed_options(seed))[1] == []
+    options = mixed_options(seed)
+    if seed in (*FOUND_FAULTS, *FOUND_IN_CHECKERS):  # these need their limits
+        options.pop("unlimited", None)
+    assert check_seed(seed, **options)[1] == []
+
+
+@pytest.mark.parametrize("seed", range(sized(5, nightly=200)))
+def test_a_book_without_limits_breaks_no_invariant(seed: int) -> None:
+    assert check_seed(seed, **mixed_options(seed) | {"edits": False, "unlimited": True})[1] == []
 
 
 @pytest.mark.parametrize("seed", sorted({*range(sized(15, nightly=500)), *FOUND_WITHOUT_VOTERS}))

@@ -21,7 +21,11 @@ MODES = ("advisory", "consensus", "override")
 
 
 def book_with(code: Code, mode: str = "advisory") -> Book:
-    book = book_of(mode, risk=RiskSettings(), breakers=BreakerSettings(flash_move_pct=1.5, cooldown_min=5))
+    book = book_of(
+        mode,
+        risk=RiskSettings(order_pct=10.0, max_position_pct=25.0, max_exposure_pct=100.0),
+        breakers=BreakerSettings(flash_move_pct=1.5, cooldown_min=5),
+    )
     return replace(book, strategy=replace(book.strategy, rule=code))
 
 

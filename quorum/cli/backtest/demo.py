@@ -36,7 +36,10 @@ def demo(
     seed: Annotated[int, typer.Option(help="Random seed; the same seed gives the same market.")] = 1,
     mode: Annotated[str, typer.Option(help="consensus, override or advisory.")] = "consensus",
     flash_crash: Annotated[
-        bool, typer.Option(help="Include a fall of 12 % within four minutes, which trips a breaker.")
+        bool,
+        typer.Option(
+            "--flash-crash/--no-flash-crash", help="Include a fall of 12 % within four minutes, which trips a breaker."
+        ),
     ] = True,
     fake_news: Annotated[
         bool, typer.Option("--fake-news", help="Add a flood of posts that prices contradict.")
@@ -50,7 +53,7 @@ def demo(
 
     Example: quorum demo --model ollama:qwen3:8b
 
-    Example: quorum demo --fake-news --no-flash-crash
+    Example: quorum demo --fake-news
 
     Example: quorum demo --days 7 --bar-min 1
     """

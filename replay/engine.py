@@ -17,7 +17,6 @@ from msgspec.structs import replace
 
 from quorum.agents.common.bars import Candle
 from quorum.agents.common.frame import BAR, QUOTE, Frame
-from quorum.agents.common.periods import DAY_S
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.risk.decisions import awaits_exits
@@ -38,6 +37,7 @@ from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderR
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.zones import DAY_S
 from quorum.storage.log import Log
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.strategy import StrategyHost

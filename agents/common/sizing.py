@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from quorum.schemas.book.risk import RiskSettings
 
+MAX_LEVERAGE = 10
+"""A position beyond this many times a full one is a price, a quantity or a percentage by mistake."""
 SCALINGS = ("conviction", "confidence_threshold", "fraction")
 """Clamps that follow from the signal and not from a limit."""
 BARS_TO_FILL = 2

@@ -19,7 +19,7 @@ from quorum.agents.goals import auctions, votes
 from quorum.agents.goals.adoption import adopt, contradiction, with_levels_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
-from quorum.agents.goals.sizer import kept
+from quorum.agents.goals.sizer import kept, largest_size
 from quorum.agents.state.trading import Statement
 from quorum.agents.state.voting import is_voided
 from quorum.agents.timetable import NOT_CURRENT
@@ -69,7 +69,7 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
             return f"the weight of {name} has a price; weights trade at the market"
         if leg.at and desk.book.execution.rests:
             return f"{name} is to trade at the {leg.at}, but the book's entries rest; remove execution.style"
-        if not abs(leg.size) <= (most := 1 if unit == "fraction" else MAX_WEIGHT):
+        if not abs(leg.size) <= (most := largest_size(desk.limits) if unit == "fraction" else MAX_WEIGHT):
             return f"{name} has the size {leg.size:g}; a {unit} is from -{most} to {most}"
     return ""
 
@@ -144,7 +144,7 @@ def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) ->
     signal, name = holding.lead.signal, holding.lead.name
     size = next((leg.size for leg in stated.target.legs if not leg.reduces), None)
     if size is None:
-        size = holding.goal.side * min(kept(holding, holding.goal.side)[0], 1.0)
+        size = holding.goal.side * min(kept(holding, holding.goal.side)[0], float(largest_size(desk.limits)))
     before, signal.stated, stated.side = signal.stated, stated, sign(size)
     if stated.unit == "fraction" and (before is None or stated.side != (0 if before.is_spent else before.side)):
         reason = stated.target.reason

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from quorum.agents.common.levels import MIN_DISTANCE
 from quorum.agents.common.money import CONTEXT, ZERO, exact, floor_to_step, plain, to_cent
 from quorum.agents.common.rejections import Denial
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, MAX_LEVERAGE
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.goals.levels import protection_of, set_own_levels
 from quorum.agents.goals.votes import backing, conviction
@@ -35,6 +35,12 @@ NEAREST_STOP_ATR = 0.5
 PROBE = Decimal("0.1")
 """Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
 _FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
+
+
+def largest_size(limits: RiskSettings) -> int:
+    """Return how many full positions a strategy may ask for. It cannot exceed a size that the book states."""
+    states_size = limits.order_pct or limits.order_quantity or limits.sizing != "fixed_fraction"
+    return 1 if states_size else MAX_LEVERAGE
 
 
 def whole_lots(holding: Holding, quantity: Decimal) -> Decimal:
@@ -98,6 +104,8 @@ def _quantity(
         return full
     if desk.limits.sizing == "risk_per_trade" and size and quantity:  # a stop that has come near would make it huge
         full = min(full, quantity / exact(size))
+    if part > 1.0 and (target := holding.goal.target):  # only a target can ask for leverage, not the sum of past adds
+        full *= exact(min(part, largest_size(desk.limits), max([1.0, *(abs(each.size) for each in target.legs)])))
     for name, value, factor in _scalings(desk, holding, leg.side, part):
         leg.clamps += (_clamp(name, value, full * unit, full * unit * exact(factor)),)
         full *= exact(factor)

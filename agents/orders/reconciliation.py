@@ -128,11 +128,11 @@ def missing_entries(holding: Holding) -> tuple[list[Missing], list[Order]]:
             )
             reached[side] = max(leg.quantity, below)
             wanted.append(Missing(leg, terms, reached[side] - below, stop, profit))
-    unwanted = [x for x in holding.orders.working.values() if x.terms.role == "entry" and not _serves(x, wanted)]
-    return wanted, unwanted
+    entries = (x for x in holding.orders.working.values() if x.terms.role == "entry")
+    return wanted, [x for x in entries if not _serves(holding, x, wanted)]
 
 
-def _serves(order: Order, wanted: list[Missing]) -> bool:
+def _serves(holding: Holding, order: Order, wanted: list[Missing]) -> bool:
     """Return whether an order serves one of the wanted entries, and take it from that.
 
     What a market order leaves missing is entered once it has ended. An entry that has begun to fill goes on whatever
@@ -140,12 +140,23 @@ def _serves(order: Order, wanted: list[Missing]) -> bool:
     """
     for entry in () if order.is_canceling else wanted:
         goes_on = order.has_filled and order.terms.is_entry(entry.leg.side, entry.leg.limit, entry.leg.trigger)
-        if (goes_on or entry.terms == order.terms) and order.open <= entry.quantity:
+        if (goes_on or entry.terms == order.terms) and _has_fitting_size(holding, order, entry):
             entry.quantity -= order.open
             if not entry.quantity or not (order.terms.limit or order.terms.trigger):
                 wanted.remove(entry)
             return True
     return False
+
+
+def _has_fitting_size(holding: Holding, order: Order, entry: Missing) -> bool:
+    """Return whether an order may stay. One that waits for a price is replaced if its leg is sized anew.
+
+    A second order for the difference would have a stop and a minimum fee of its own. Only a roll enters in parts.
+    """
+    is_waiting = (order.terms.limit or order.terms.trigger) and not order.has_filled
+    if is_waiting and not (entry.leg.is_firm or (holding.trade and holding.trade.rolled)):
+        return order.open == entry.quantity
+    return order.open <= entry.quantity
 
 
 def reconcile_entries(desk: Desk, holding: Holding) -> list[Missing]:

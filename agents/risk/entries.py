@@ -195,6 +195,8 @@ def _cut(room: Room, request: Request, shares: dict[Limit, Asks]) -> Cut | Denia
             )
     quantity = floor_to_step(notional * _NUDGE / exposure.unit, instrument.lot_size)
     if is_too_small(holding, quantity, price):
+        if not room.equity:
+            return Denial("no equity is left")
         smallest = "min_notional" if quantity else "lot_size"
         name, value = (tightest.name, tightest.value) if tightest else (smallest, getattr(instrument, smallest))
         least = (_smallest(holding, price) or instrument.lot_size) * exposure.unit

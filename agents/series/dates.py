@@ -17,15 +17,18 @@ from quorum.schemas.zones import DAY_S, HOUR_S
 
 DAYS_AT_ONCE = 512
 _FIELD_TYPES = tuple(get_type_hints(Bar).values())
-_Dates = tuple[int, int, float, bool, bool, int]
-"""Month, day, trading minutes, whether it is the last of its week and of its month, and days to the next session."""
+_Dates = tuple[int, int, float, bool, bool, int, int, int]
+"""The fields of `Bar` from `month` on, for a whole day, and without `minutes_to_close`."""
 
 
 @lru_cache(64)
 def _dates_from(calendar: Calendar | None, first_day: int, length_s: int) -> list[_Dates]:
     starts = (first_day + np.arange(DAYS_AT_ONCE)) * DAY_S
     rows = date_fields(trading_days(calendar), starts, np.full(DAYS_AT_ONCE, length_s)).tolist()
-    return [(int(m), int(d), minutes, bool(week), bool(month), int(n)) for m, d, minutes, _, week, month, n in rows]
+    return [
+        (int(m), int(d), minutes, bool(week), bool(month), int(to_next), int(session), int(left))
+        for m, d, minutes, _, week, month, to_next, session, left in rows
+    ]
 
 
 class BarMaker:
@@ -38,14 +41,14 @@ class BarMaker:
         """Bars that start in this span have the same dates."""
         self._opens = self._closes = self._midnight = 0
         self._weekday = weekday_of(0)
-        self._dates: _Dates = 0, 0, 0.0, False, False, 0
+        self._dates: _Dates = 0, 0, 0.0, False, False, 0, 0, 0
 
     def make(self, bar: Candle, instrument: int) -> Bar:
         """Return an instrument's bar with its dates."""
         start = bar.start
         if not self._since <= start < self._until:
             self._turn_to(start)
-        month, day, since_open, is_last_of_week, is_last_of_month, days_to_next = self._dates
+        month, day, since_open, is_last_of_week, is_last_of_month, days_to_next, session, sessions_left = self._dates
         to_close = 0.0
         if bar.end < self._closes:
             since_open, to_close = (bar.end - self._opens) / 60.0, (self._closes - bar.end) / 60.0
@@ -66,6 +69,8 @@ class BarMaker:
             is_last_of_week,
             is_last_of_month,
             days_to_next,
+            session,
+            sessions_left,
         )
         return tuple.__new__(Bar, fields)  # `Bar(...)` takes three times as long
 
@@ -124,4 +129,6 @@ def date_fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
     minutes = (ends - opens[first]) / 60.0, (closes[last] - ends) / 60.0
     are_last = weeks[last + 1] != weeks[first], months[last + 1] != months[first]
     day, to_next = (dates[first] - months[first]) // DAY_S + 1, (dates[last + 1] - dates[last]) // DAY_S
-    return np.stack([numbers[first], day, *minutes, *are_last, to_next], axis=1)
+    session = first - months.searchsorted(months[first]) + 1
+    left = np.maximum(months.searchsorted(months[first], "right") - last - 1, 0)
+    return np.stack([numbers[first], day, *minutes, *are_last, to_next, session, left], axis=1)

@@ -51,13 +51,17 @@ class Bar(NamedTuple):
     is_last_of_month: bool = False
     days_to_next_session: int = 0
     """Calendar days from the bar's last trading day to the next one: 3 before an ordinary weekend."""
+    session_of_month: int = 0
+    """Which trading day of its month the bar's first one is, from 1."""
+    sessions_left_in_month: int = 0
+    """Trading days of that month after the bar's last one: 0 on the month's last."""
 
 
 class Terms(NamedTuple):
     """The fields of a `Want`."""
 
     position: float
-    """From -1 (a full short position) to 1 (a full long one)."""
+    """-1 is a full short position, and 1 a full long one. More is leverage, unless the book states its size."""
     stop: float | None = None
     take_profit: float | None = None
     limit: float | None = None

@@ -63,7 +63,7 @@ def replay(
         book: Path of a BOOK.yaml, or a dict with the same settings. Default: one that is fitted to `bars`.
         bars: Prices to replay in place of an archive, from pandas, Polars or Arrow: one frame, a dict of frames by
             symbol, yfinance's columns, or a table of closes. They are saved in runs/data-DIGEST. See docs/frames.md.
-        signal: The position to hold once the bar of each label has closed, from -1 to 1: a column, its name in
+        signal: The position to hold once the bar of each label has closed, where 1 is full: a column, its name in
             `bars`, or a frame with a column for each symbol. NaN changes nothing.
         weights: Shares of equity, with a column for each symbol. Each row is a rebalance once its bar has closed.
         series: Numbers for the rule's `series`, by name. They count from their `known_at`, or the end of their day.
@@ -208,7 +208,7 @@ def _prepared(
             (frames.add_signal if kind == "signal" else frames.add_weights)(each, suffix)
     frames.add_series(given.series)
     if callable(rule) and isinstance(strategy := as_strategy(rule), ColumnsDefinition):
-        rule = frames.shown_to(strategy, is_marked=strategy is rule)
+        rule = frames.shown_to(strategy, is_marked=isinstance(rule, ColumnsDefinition))
     archive = frames.saved()
     return _Prepared(
         *changed_settings(frames.book, rule, params, changes, archive), archive, frames.caveats, frames.naming()

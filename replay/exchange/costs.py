@@ -100,7 +100,8 @@ class Costs:
         self.factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
         """What slippage multiplies a price by."""
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
-        self._slippage_bps, self._overrun_pct = venue.slippage_bps, venue.stop_overrun_pct
+        self._slippage_bps = venue.slippage_bps
+        self._overrun_pct = venue.stop_overrun_pct if venue.slippage_bps else venue.stop_overrun_pct or 0.0
         pct = venue.max_volume_pct if instrument.has_volume else None
         self.share = ZERO if pct is None else percent_of(ONE, exact(pct))
         """Part of a row's size that the book may take; 0 if there is no cap."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from decimal import Decimal
 from functools import partial
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -138,7 +139,7 @@ class _SameAnswers:
         moment = request.model, request.instrument, request.observed_at
         if self.is_complete and (given := self._given.get(moment)):
             return as_answer_to(given, request, request.prompt_sha256)
-        verdict = self._given[moment] = self._recorded.answer(request)
+        verdict = self._given[moment] = cast("Verdict", self._recorded.answer(request))
         self.missing += type(verdict) is VerdictFailed and verdict.reason in NO_ANSWERS
         return verdict
 

@@ -155,8 +155,8 @@ class PositionWanted(Event, frozen=True, kw_only=True):
     """The book's own rule has turned to another side. The vote and the limits decide what comes of it."""
 
     instrument: Name
-    position: Score
-    """From -1 (a full short position) to 1 (a full long one)."""
+    position: float
+    """-1 is a full short position, and 1 a full long one."""
     reason: Note
 
 

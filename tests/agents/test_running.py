@@ -250,7 +250,7 @@ def test_a_short_is_closed_once_its_instrument_is_not_shortable(*, fills_late: b
     answers += stage.fill(entry if fills_late else ())
     assert only(TradeProposed, answers).reason == "the position must be closed: not shortable"
     assert not all_of(OrderRequested, stage.fill(answers))
-    assert (stage.held(), stage.held(ETH)) == (0, 100)
+    assert [stage.held(), stage.held(ETH)] == [0, 100]
 
 
 def test_the_kill_switch_survives_settings_changes() -> None:

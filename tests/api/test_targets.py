@@ -85,7 +85,8 @@ def test_a_target_for_the_close_is_filled_on_paper_then_and_passes_the_audit(liv
     assert live.post(body).json()["status"] == "accepted"
     assert live.orders() == []
     live.rig.now = close - 10 * NS_PER_MIN
-    assert (live.orders(), live.rig.position) == (["stop", "entry"], 0)
+    assert live.orders() == ["stop", "entry"]
+    assert not live.rig.position
     live.rig.now = close - 30 * NS_PER_S
     assert (live.orders(), live.rig.position > 0) == (["stop", "entry"], True)
     live.rig.audit(tmp_path / "run")

@@ -68,7 +68,7 @@ LEAKS = {
     "next month's winner": lambda closes: best_of_month(closes).shift(-1),
     "months labeled by their starts": lambda closes: closes.resample("MS").last().rank(axis=1) / 6,
 }
-HONEST = {
+HONEST: dict[str, Any] = {
     "crossing averages": cross,
     "long and short": lambda df: np.sign(df.Close.ewm(span=12).mean() - df.Close.ewm(span=26).mean()),
     "TA-Lib": lambda df: talib.RSI(df.Close.to_numpy(), 5) < 40,

@@ -194,7 +194,7 @@ def test_a_series_is_never_read_before_the_bar_of_its_label_or_its_day_has_ended
         ({"signal": UP.shift(freq="366D")}, "begin with 2024-03-01"),
         ({"signal": pd.concat([UP, UP[7:9]])}, "label 2023-03-10 twice"),
         ({"signal": UP.reset_index(drop=True)}, "the label 0 names no single row"),
-        ({"signal": ONE.Close[4:]}, "-1 to 1, but is not at 2023-03-07"),
+        ({"signal": ONE.Close[4:]}, "out of range at 2023-03-07"),
         ({"bars": ONE.reset_index(drop=True)}, "^bars: no time column .* an index of times"),
         ({"bars": YAHOO.Close.set_axis([*"abc"], axis=1), "weights": WEIGHTS}, "a, b, c"),
         ({"bars": STOCKS, "weights": {"AAA": 1}}, "a row for each time"),

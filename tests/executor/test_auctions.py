@@ -67,11 +67,12 @@ def test_an_entry_trades_once_in_its_auction_and_gets_its_stop(auction: Auction,
 @pytest.mark.parametrize(("price", "held"), [(101, 2), (102, 0)])
 @pytest.mark.parametrize("limit", ["max_notional", "max_order_notional", "max_position_notional"])
 def test_the_limits_hold_at_the_price_of_the_auction(limit: str, price: int, held: int) -> None:
+    own: dict[str, Any]
     own, account = ({limit: D(203)}, {}) if limit == "max_notional" else ({}, {limit: D(203)})
     case = Broker("close", None, **account)
     case.order(**case.timed, **own)
     case.cross(price)
-    assert (case.held(), case.last(), case.engine.resting) == (held, "OrderFilled" if held else "OrderExpired", {})
+    assert (case.held(), case.last(), case.engine.resting) == (D(held), "OrderFilled" if held else "OrderExpired", {})
 
 
 @BROKERS
@@ -104,7 +105,7 @@ def test_an_exit_leaves_the_auction_while_it_can(rules: Any, cause: str) -> None
 def test_what_an_auction_leaves_is_sold_only_in_an_open_market(auction: Auction, held: int, stops: Any) -> None:
     case = leaving(auction)
     case.cross(101, D(1))
-    assert (case.held(), case.stops()) == (held, stops)
+    assert (case.held(), case.stops()) == (D(held), stops)
 
 
 def test_a_partial_exit_leaves_the_stop_in_place() -> None:
@@ -132,7 +133,7 @@ def test_a_late_cancel_is_reported_and_the_rest_is_closed_at_once(role: str, res
     case.exit("all")
     assert case.held() == 1 - rest
     case.cross(101)
-    assert (case.held(), case.differences()) == (rest, ["order"])
+    assert (case.held(), case.differences()) == (D(rest), ["order"])
 
 
 @pytest.mark.parametrize("why", ["venue", "account", "late", "refused", "price"])
@@ -147,7 +148,7 @@ def test_without_its_auction_an_entry_trades_just_before_the_close(why: str) -> 
     case.until(35)
     assert not case.engine.orders
     case.until(15)
-    assert (case.held(), case.differences()) == (2, ["market"] * (why == "refused"))
+    assert (case.held(), case.differences()) == (D(2), ["market"] * (why == "refused"))
 
 
 @pytest.mark.parametrize("was_sent", [False, True])
@@ -158,4 +159,4 @@ def test_nothing_is_left_for_the_next_day(was_sent: bool) -> None:
     case.engine.catch_up()
     case.engine.cut_off = None
     case.until(-320)
-    assert (case.held(), case.engine.resting, case.last()) == (0, {}, "OrderExpired")
+    assert (case.held(), case.engine.resting, case.last()) == (D(0), {}, "OrderExpired")

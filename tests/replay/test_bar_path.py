@@ -122,9 +122,9 @@ def test_a_short_delay_does_not_cost_a_bar(side: int, latency_ms: int, price: fl
 
 @both_sides
 def test_the_bar_of_arrival_stops_an_entry_out_by_the_usual_overrun(side: int) -> None:
-    venue = {"latency_ms": 600, "stop_overrun_pct": None}
+    venue = {"latency_ms": 600, "stop_overrun_pct": None, "slippage_bps": 1}
     found = backtest(side, {"stop": 95}, [FLAT, "100 102 85 90", FLAT], venue=venue)
-    assert found.fills == [(100, 100), (100, 93.5)]
+    assert found.fills == [(100, 100.01), (100, 93.49 if side > 0 else 93.48)]
     assert found.doubt == pytest.approx(100 * (2 / 10 + 8.5)), "a tenth of the way to the high, and the stop at the low"
 
 

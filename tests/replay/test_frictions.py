@@ -18,6 +18,7 @@ import pytest
 import quorum
 from quorum.connectors.voters import VOTERS
 from quorum.indicators import series
+from quorum.replay.backtest import Backtest
 from quorum.replay.frictions import replays
 from quorum.replay.frictions.steps import NOT_LIMITS
 from quorum.replay.frictions.table import frictions_of
@@ -135,14 +136,14 @@ def test_the_idea_is_the_shifted_signal_times_the_returns() -> None:
     random = np.random.default_rng(1)
     close, signal = 900 * np.cumprod(random.uniform(0.97, 1.03, 60)), random.integers(0, 2, 60).astype(float)
     prices = {"open": close * 1.004, "high": close * 1.01, "low": close * 0.99, "close": close, "volume": close * 1e4}
-    bars = pa.table({"date": np.busday_offset("2023-01-02", np.arange(60)).astype("M8[s]")} | prices)
+    bars = pa.table({"date": np.busday_offset(np.datetime64("2023-01-02"), np.arange(60)).astype("M8[s]")} | prices)
     run = quorum.replay(bars=bars, signal=signal, report=False)
     expected = 100 * np.prod(1 + signal[:-1] * (close[1:] / close[:-1] - 1)) - 100
     assert run.frictions()["return_pct"][0].as_py() == pytest.approx(expected, abs=0.0001)
 
 
 def test_a_friction_that_the_book_lacks_costs_no_replay(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replays, "Backtest", backtest := Mock(wraps=replays.Backtest))
+    monkeypatch.setattr(replays, "Backtest", backtest := Mock(wraps=Backtest))
     run, progress = replayed(hold), Mock()
     frictions_of(Finished.read(run.folder), named=run.book.code, on_progress=progress)
     assert backtest.call_count == 4  # the run, and without delay, the overrun of stops, and lots
@@ -175,7 +176,7 @@ def test_quotes_trade_at_their_middle_without_the_spread() -> None:
 def test_funding_is_a_fee_that_the_strategy_still_reads() -> None:
     @quorum.rule
     def carry(bar: Any, last: Any, rate: Any = series("funding")) -> float:  # noqa: B008
-        return 0.5 * (rate > 0)
+        return 0.5 if rate > 0 else 0.0
 
     times = [DAY + day * NS_PER_DAY + 480 * NS_PER_MIN for day in range(3)]
     data = {"bars": days([100, 100, 100, 110]), "funding": [(str(at), BTC, at, at, 0.001) for at in times]}

@@ -98,7 +98,7 @@ def test_signals_on_fitted_books_have_the_outcome_of_the_core(
     monkeypatch.chdir(tmp_path)
     draw, choose = np.random.default_rng(seed), Random(seed).choice
     days = np.busday_offset(
-        "2023-03-13", np.arange(ROWS), holidays=["2023-04-07", "2023-05-29", "2023-06-19", "2023-07-04"]
+        np.datetime64("2023-03-13"), np.arange(ROWS), holidays=["2023-04-07", "2023-05-29", "2023-06-19", "2023-07-04"]
     )
     hours = (days[:, None] + np.arange(810, 1_200, 60).astype("timedelta64[m]")).ravel()[:ROWS]  # New York's sessions
     times = (days, hours, days[0] + np.arange(ROWS))[seed % 3].astype("datetime64[ns]")

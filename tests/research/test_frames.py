@@ -139,6 +139,6 @@ def test_a_series_that_just_misses_a_rebalance_is_named(
 @pytest.mark.slow
 def test_invented_weekdays_belong_to_no_exchange(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    bars = {"date": np.busday_offset("2020-01-01", np.arange(300)), "close": np.linspace(50, 60, 300)}
+    bars = {"date": np.busday_offset(np.datetime64("2020-01-01"), np.arange(300)), "close": np.linspace(50, 60, 300)}
     book = api.replay(bars=bars, signal=[1] * 300).book
     assert (book.currency, book.instruments[0].calendar) == ("USD", "")

@@ -126,8 +126,7 @@ NUMBERS = {
         SentimentMeasured.positive_share Neighbour.similarity Neighbour.weight TradesRecalled.win_rate
         SentimentMeasured.negative_share""",
     "-1 to 1": """
-        NewsVetted.sentiment SentimentMeasured.mean_score TextPart.sentiment PricePart.text_sentiment
-        PositionWanted.position""",
+        NewsVetted.sentiment SentimentMeasured.mean_score TextPart.sentiment PricePart.text_sentiment""",
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi Levels.stop_pct Levels.trail_pct TargetsStated.tolerance_pct",
     "time": """
@@ -148,6 +147,7 @@ NUMBERS = {
         ExecutorReported.counted_at
         NoticeQueued.expires_at""",
     "any": """
+        PositionWanted.position
         Leg.size EntryCap.notional CheckRequested.notional CheckRequested.stop_price
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
         VotePart.return_pct AccountPart.position_pct AccountPart.cash_pct AccountPart.entry_price AccountPart.quantity

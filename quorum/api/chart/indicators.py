@@ -205,10 +205,9 @@ def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
     given = Parameters.of(rule, book).values
     drawn: dict[str, Drawn] = {}
     for name, value in given.items():
+        is_cross = isinstance(value, Series) and _kind(value) == "crosses"
         for n, (label, each) in enumerate(_parts(value, name)):
-            own = each._replace(
-                guides=() if n or _kind(value) == "crosses" else tuple(_guides(code.source, rule, name, given))
-            )
+            own = each._replace(guides=() if n or is_cross else tuple(_guides(code.source, rule, name, given)))
             drawn[label] = own if own.guides else drawn.get(label, own)
     return drawn, rule.every_s
 

@@ -354,6 +354,7 @@ NEEDS = {
     "the trading day is ending": "a signal earlier in the day",
     "outside the price collar": "a price nearer to a fresh market price",
     "too close to liquidation": "less leverage",
+    "no equity is left": "smaller positions before",
     "the stop is too wide": "a nearer stop, or a smaller position if its risk was the limit",
     "too little reward for the risk": "a farther target or a nearer stop",
     "too few similar trades": "more similar trades, or a higher rag.first_trades",

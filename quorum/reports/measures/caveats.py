@@ -51,6 +51,7 @@ def of_trading(
         yield from _of_entries(book, watch)
     yield from _of_portfolio(watch)
     yield from _of_execution(book)
+    yield from watch.surprises.caveats(book)
     yield from _of_trained(book, start)
     if book.strategy.rule == "external":
         yield "The targets are those that another program has recorded, so they could not react to this run's fills."
@@ -150,7 +151,7 @@ def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
             f"The rule warmed up until {formats.moment(watch.answered_at)} UTC, for {_span(watch.answered_at - start)}"
-            " that count in all figures, buy and hold included; --from leaves them out."
+            " that count in all figures, buy and hold included; a later start leaves them out."
         )
 
 
@@ -225,7 +226,7 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
     for name, at in ended.items():
         yield (
             f"The series {name!r} ends at {formats.moment(at)} UTC, and the book traded on its last value from then on;"
-            " import the rest, or end the run there with --to."
+            " import the rest, or end the run there."
         )
 
 
@@ -356,7 +357,7 @@ def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> 
         setting = "cash, which must pay for a whole lot," if book.has_portfolio else "instruments.shortable"
         return f"the rule never signaled a position that the book may take; check {setting} and {hint}"
     if questions is None:
-        return "the strategy never proposed a position; replay with --log full to see the votes"
+        return "the strategy never proposed a position; replay with the full log to see the votes"
     buys, sells = (questions.consensus.get(action, 0) for action in ("BUY", "SELL"))
     if not buys and not sells:
         return _why_no_signal(book, questions)
@@ -451,7 +452,7 @@ def of_failures(
             " voters failed or were late. That part of the result is not theirs."
         )
     elif questions is None and fallback and (failing | late).keys() - {fallback}:
-        yield f"The fallback {fallback!r} decided alone where that left no quorum; --log full counts how often."
+        yield f"The fallback {fallback!r} decided alone where that left no quorum; the full log counts how often."
 
 
 def of_fallback(book: Book) -> dict[str, str]:

@@ -118,7 +118,8 @@ def _session_dates(at: Ints, calendar: Calendar, book: Book) -> Ints:
     """
     closes, interval = calendar.day_closes[:-1], min(book.mark_every_min * NS_PER_MIN, NS_PER_DAY)
     turns = closes + np.maximum(calendar.day_opens[1:] - closes, interval) // 2
-    return calendar.days[turns.searchsorted(at, "right")] // NS_PER_DAY
+    dates: Ints = calendar.days[turns.searchsorted(at, "right")]
+    return dates // NS_PER_DAY
 
 
 def _plain_dates(at: Ints, book: Book) -> tuple[Ints, Ints]:

@@ -20,6 +20,7 @@ from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.ingestion.corporate_actions import NOT_APPLIED
 from quorum.display.formats import iso, moment
 from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.surprises import Surprises
 from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
@@ -189,6 +190,7 @@ class TradingWatch:
         """Number of times that a limit has taken over 1 % from a portfolio's weights, or 10 % from its increases."""
         self.waited = self.unheld = 0
         """Numbers of rebalances whose increases waited, and of weights that had no position by the next rebalance."""
+        self.surprises = Surprises()
         self._weights: dict[str, float] = {}
         self._has_waited, self._cut_by = False, set[str]()
         """What has been counted for the present rebalance."""
@@ -216,6 +218,7 @@ class TradingWatch:
         self._projection.apply(event)
 
     def on_order_filled(self, event: OrderFilled) -> None:
+        self.surprises.fill(event)
         self._occurred_at[event.id] = event.occurred_at
 
     def on_funding_paid(self, event: FundingPaid) -> None:
@@ -244,6 +247,8 @@ class TradingWatch:
 
     def on_action_applied(self, event: ActionApplied) -> None:
         self.actions.setdefault(event.key, []).append(event)
+        if event.action == "split":  # the prices before and after cannot be compared
+            self.surprises.unfilled.pop(event.key, None)
 
     def on_order_expired(self, event: OrderExpired) -> None:
         self.holdings[event.key].expired_at.append(event.observed_at)
@@ -279,6 +284,7 @@ class TradingWatch:
         self.holdings[event.instrument].approve(event)
         if not event.reduce_only:
             self.refused.clear()
+            self.surprises.approve(event)
         for clamp in event.clamps:
             if not self._weights:
                 self.crowded_out += clamp.limit == "max_exposure_pct"

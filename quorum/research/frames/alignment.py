@@ -7,12 +7,16 @@ from collections.abc import Sequence
 import numpy as np
 
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Ints, Published
+from quorum.agents.common.sizing import MAX_LEVERAGE
+from quorum.agents.goals.sizer import largest_size
 from quorum.archive.column_checks import Mask
 from quorum.research.frames.bars import ImportedBars
 from quorum.research.frames.cells import Cells, Names
+from quorum.research.frames.foresight import implausible_correlation
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.strategies.host.wants import sizes_up_to
 
 NOISE = 1e-12
 """A smaller weight is what arithmetic or an optimizer has left of 0."""
@@ -25,7 +29,7 @@ class Timeline:
         self.caveats: list[str] = []
         """A sentence for each way in which numbers did not simply meet the bars of their labels."""
         self.names, self._bars = Names([each.id for each in book.instruments]), bars
-        rows, places, opened, closed = bars.seen_by(book)
+        rows, places, opened, closed, prices = bars.seen_by(book)
         _, firsts, steps = np.unique(bars.labels.utc[rows], return_index=True, return_inverse=True)
         self._labels, self._is_intraday = bars.labels.at(rows[firsts]), bars.interval_ns < NS_PER_DAY
         is_dated = not (self._is_intraday or (opened % NS_PER_DAY).any())
@@ -35,6 +39,9 @@ class Timeline:
         """When each instrument's bar closes; 0 if it has none."""
         self._closes[steps, places] = closed
         self._ends: Ints = self._closes.max(axis=1)
+        self._prices = np.full(self._closes.shape, np.nan)
+        self._prices[steps, places] = prices
+        self._largest = largest_size(book.risk)
 
     def periods(self) -> tuple[Ints, Ints]:
         """Return when each step's last bar closes, in ns, and the date of its label, in days since 1970."""
@@ -43,14 +50,30 @@ class Timeline:
     def signal(self, found: Sequence[Cells], name: str) -> Published:
         """Return positions as a `column`."""
         for cells in found:
-            problem = f"{name} must be from -1 to 1, but is not at LABEL; for leverage, pass it as `weights`"
-            cells.refuse(np.abs(cells.values) > 1, problem)
-        return self.column(found, name)
+            problem = f"{name} is out of range at LABEL; it must be {sizes_up_to(self._largest)}"
+            cells.refuse(np.abs(cells.values) > self._largest, problem)
+        values, last = self._table(found, name)
+        self._note_foresight(values, name)
+        return self._at_closes(values, last)
 
     def column(self, found: Sequence[Cells], name: str) -> Published:
         """Return the changes of some numbers, each known when its instrument's bar closes."""
-        values, last = self._table(found, name)
+        return self._at_closes(*self._table(found, name))
+
+    def _at_closes(self, values: Floats, last: int) -> Published:
         return _changes(values, np.where(self._closes > 0, self._closes, self._ends[:, None]), last)
+
+    def _note_foresight(self, positions: Floats, name: str) -> None:
+        if correlation := implausible_correlation(positions, self._prices):
+            self.caveats.append(
+                f"{name} foretells the next bar implausibly well (correlation {correlation:.2f}), so it probably looks"
+                " ahead, as `shift(-1)` does. To find out, pass the function that computes it as `rule`."
+            )
+        if np.sign(np.diff(self._bars.labels.utc)).sum() < 0:
+            self.caveats.append(
+                f"The bars are newest first. If {name} was computed in that order, its windows and shifts look ahead;"
+                " sort the bars before you compute it."
+            )
 
     def weights(self, found: Sequence[Cells], name: str) -> tuple[Published, Published]:
         """Return the weights' changes and the count of their rows, known when the last bar of a label closes."""
@@ -59,6 +82,9 @@ class Timeline:
         values, last = self._table(found, name)
         has_row = ~np.isnan(values).all(axis=1, keepdims=True)
         values = np.where(has_row, np.where(np.abs(values) > NOISE, values, 0.0), np.nan)
+        self._note_foresight(values, name)
+        if (largest := np.nanmax(np.abs(values))) > MAX_LEVERAGE:
+            self.caveats.append(f"{name}: the largest is {largest:g} times the equity; for 60 %, write 0.6.")
         seen = np.cumsum(self._closes > 0, axis=0)
         is_unlisted = (self._closes == 0) & ((seen == 0) | (seen == seen[-1]))
         for step, place in np.argwhere(is_unlisted & (np.abs(values) > 0))[:1]:
@@ -133,10 +159,16 @@ class Timeline:
                 f"{name}: labels such as {labels.first()} are taken as the first bars of their days. If the numbers"
                 " use whole days, they look ahead; give them the labels of the last bars."
             )
+        dates, way = labels.local.astype("datetime64[ns]"), "the last close by the end of its day"
+        are_firsts = self._bars.interval_ns <= NS_PER_DAY and (dates == dates.astype("datetime64[M]")).all()
+        if are_firsts and np.diff(labels.local).any():
+            self.caveats.append(
+                f"{name}: the labels are firsts of months, and count as known then. Numbers from"
+                ' `resample("MS").last()` or `.mean()` look a month ahead; use "ME" for those.'
+            )
         if is_bar[has_value].all():
             return steps, has_value
-        dates, way = labels.local.astype("datetime64[ns]"), "the last close by the end of its day"
-        if self._bars.interval_ns <= NS_PER_DAY and (dates == dates.astype("datetime64[M]")).all():
+        if are_firsts:
             # `resample("MS").first()` has Monday's number under Saturday the first.
             days = self._days[np.minimum(self._days.searchsorted(labels.local // NS_PER_DAY), len(self._days) - 1)]
             is_in_month = days.astype("datetime64[D]").astype("datetime64[M]") == dates

@@ -46,7 +46,7 @@ class Frames:
     @property
     def caveats(self) -> list[str]:
         """What was dropped, left unused or moved."""
-        return [*self._bars.losses, *dict.fromkeys(self._timeline.caveats if self._series else ())]
+        return [*self._bars.caveats, *dict.fromkeys(self._timeline.caveats if self._series else ())]
 
     @property
     def zone(self) -> str | None:

@@ -18,7 +18,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 from pyarrow import feather
 
-from quorum.agents.common.frame import Frame, Ints
+from quorum.agents.common.calendar import SUNDAY, weekday_of
+from quorum.agents.common.frame import Frame
 from quorum.archive.importers.column_mapping import CLOCK
 from quorum.archive.importers.dates import as_iso
 from quorum.archive.importers.raw_tables import ROW
@@ -30,6 +31,7 @@ from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.strict_yaml import parse_yaml
 from quorum.research.experiments.sweep import archive_settings
 from quorum.research.frames.tables import Labels
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.book.fitting import fitted_to
@@ -74,16 +76,19 @@ class ImportedBars:
 
     Attributes:
         labels: The time of each row of the table.
-        losses: A sentence for each kind of row that was dropped.
+        caveats: A sentence for each kind of row that was dropped, and one if the labels can be read in two ways.
     """
 
     def __init__(self, table: pa.Table, instrument: str) -> None:
         """Import the table. Times without a zone are UTC, as in `start` and `end`."""
         naive = [x.name for x in table.schema if pa.types.is_timestamp(x.type) and not x.type.tz]
         zoned = [x.with_type(pa.timestamp(x.type.unit, "UTC")) if x.name in naive else x for x in table.schema]
+        sundays = [x.name for x in zoned if pa.types.is_timestamp(x.type) and _are_sundays(Labels.of(table[x.name]))]
+        schema = pa.schema(x.with_type(pa.date32()) if x.name in sundays else x for x in zoned)
+        settings = Settings(kind="bars", instrument=instrument, time_is="close" if sundays else "auto")
         with new_archive() as root:
-            path, settings = root.with_name("bars.arrow"), Settings(kind="bars", instrument=instrument)
-            feather.write_feather(table.cast(pa.schema(zoned)), path, compression="uncompressed")
+            path = root.with_name("bars.arrow")
+            feather.write_feather(table.cast(schema), path, compression="uncompressed")
             try:
                 (report,), (batch,) = import_files([path], root, settings), read_batches(path, root, settings)
             except ArchiveError as error:
@@ -95,9 +100,9 @@ class ImportedBars:
                 raise ArchiveError(
                     re.sub(r"name [\w ]+ --map (\w+)=COLUMN", r"call one column `\1`", problem)
                 ) from None
-            self.losses = [f"{x.rows:,} bars were dropped: {why} ({x.example})" for why, x in report.losses.items()]
+            self.caveats = [f"{x.rows:,} bars were dropped: {why} ({x.example})" for why, x in report.losses.items()]
             if not report.rows_kept:
-                raise ArchiveError("; ".join(["bars has no valid row", *self.losses]))
+                raise ArchiveError("; ".join(["bars has no valid row", *self.caveats]))
             _join_files(root / "bars")
             self.folder = folder_for(*map(Path.read_bytes, [*sorted(root.rglob("*.parquet")), root / catalog.KEY]))
             if not self.folder.exists():
@@ -106,8 +111,13 @@ class ImportedBars:
         cells = cells.take(pc.index_in(np.arange(1, len(table) + 1), cells[ROW]))
         labels = Labels.of(as_iso(cells["ts"], cells[CLOCK] if CLOCK in cells.column_names else None, batch))
         self.labels = labels._replace(has_zone=labels.has_zone and not naive)
+        if _are_sundays(labels):
+            self.caveats.append(
+                f"bars: the labels are Sundays, and were taken as the {'last' if sundays else 'first'} days of their"
+                " weeks. To leave no doubt, label each week by its Monday or its Friday."
+            )
         self.interval_ns, self._rows = report.interval_ns, batch.table.select([ROW, "key", "number"])
-        self._seen: dict[tuple[object, ...], tuple[Ints, ...]] = {}
+        self._seen: dict[tuple[object, ...], tuple[np.ndarray, ...]] = {}
 
     @cached_property
     def book(self) -> dict[str, Any]:
@@ -115,16 +125,27 @@ class ImportedBars:
         fitted = fitted_to(str(self.folder), ())
         return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule="ema_cross")))
 
-    def seen_by(self, book: Book) -> tuple[Ints, ...]:
-        """Return each bar's row, its instrument's place, its opening time, and when the book's calendar closes it."""
+    def seen_by(self, book: Book) -> tuple[np.ndarray, ...]:
+        """Return each bar's row, its instrument's place, when it opens and closes by the calendar, and its close."""
         if (key := archive_settings(book)) not in self._seen:
             source = open_archive(self.folder, book)
             frame = Frame.joined(source.frames(), source.instruments)
-            columns = {"place": frame.instrument, "number": frame.number, "at": frame.observed_at}
+            columns: dict[str, np.ndarray] = {
+                "place": frame.instrument,
+                "number": frame.number,
+                "at": frame.observed_at,
+                "close": frame.values[:, 3],
+            }
             seen = pa.table(columns | {"key": pa.array(frame.instruments).take(frame.instrument)})
             rows = self._rows.join(seen, ["key", "number"], join_type="inner").sort_by(ROW)
             self._seen = {key: (rows[ROW].to_numpy() - 1, *(rows[name].to_numpy() for name in columns))}
         return self._seen[key]
+
+
+def _are_sundays(labels: Labels) -> bool:
+    """Return whether these are weeks as `resample("W")` labels them. Files use a Sunday for the week after it."""
+    days = labels.local // NS_PER_DAY
+    return labels.are_dates and bool((weekday_of(days) == SUNDAY).all() and np.diff(days).any())
 
 
 def _join_files(folder: Path) -> None:

@@ -10,14 +10,11 @@ import numpy as np
 from quorum.agents.common.frame import Floats, Ints
 from quorum.display.formats import day, moment
 from quorum.schemas.base import NS_PER_S
+from quorum.strategies.columns.names import FLAGS, FRACTIONS, LEVELS, POSITIONS, TERMS, VECTORBT, meant_by
 from quorum.strategies.columns.rows import Table
 
 Answer = dict[str, Floats]
-"""Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS`. NaN stands for no statement."""
-FLAGS = "enter_long", "exit_long", "enter_short", "exit_short"
-LEVELS = "stop", "take_profit", "stop_pct", "take_profit_pct", "trail_pct"
-_VECTORBT = "entries", "exits", "short_entries", "short_exits"
-_FRACTIONS = {"sl_stop": "stop_pct", "tp_stop": "take_profit_pct"}
+"""Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS` and a `size`. NaN stands for no statement."""
 MAX_LATER_LABELS = 31
 """Resampling labels the last period by its end, and may fill in the days until then. No frame yields more."""
 
@@ -38,41 +35,69 @@ def signal_of(returned: Any, table: Table) -> Answer:
     def column(name: str, *, is_flag: bool = False) -> Floats:
         values = _numbers(given := named.get(name, np.nan), name)
         if not values.ndim:
-            if (
-                name in named
-                and name not in (*LEVELS, *_FRACTIONS)
-                and (values or not is_flag)
-                and table.times[1:].size
-            ):
+            if name in named and name not in TERMS and (values or not is_flag) and table.times[1:].size:
                 raise ColumnsError(f"it returned one value as its {name}; return a column, with a row for each bar")
             return np.full(len(table.times), values)
         values = np.where(values == 0, np.nan, values) if is_flag else values
         return _aligned(values, _times_of(given, table) if times is None else times, table)
 
-    answer = {name: column(name) for name in LEVELS if name in named}
-    answer |= {level: 100 * column(name) for name, level in _FRACTIONS.items() if name in named}
-    for names in FLAGS, _VECTORBT:
-        if names[0] in named or names[2] in named:
-            enters, exits, shorts, covers = (np.abs(column(name, is_flag=True)) > 0 for name in names)
-            if names is _VECTORBT:  # there an entry also ends the other side
-                exits, covers = exits | shorts, covers | enters
-            return answer | dict(zip(FLAGS, np.array([enters, exits, shorts, covers], float), strict=True))
-    found = [name for name in ("position", "signal") if name in named]
-    if len(found) != 1:
+    flags = next((names for names in (FLAGS, VECTORBT) if names[0] in named or names[2] in named), ())
+    signals = flags or (_position_among(named),)
+    read = [name for name in (*signals, *TERMS) if name in named]
+    passed = {name.lower() for name in ("time", *table.columns)}
+    for name in (name for name in named if name not in read and name not in passed):
+        if meant := meant_by(name, read, flags):
+            raise ColumnsError(f"it returned `{name}`, which would do nothing; write {meant}, or leave it out")
+        if isinstance(returned, Mapping) and "close" not in named:  # a frame may keep its working columns
+            raise ColumnsError(f"it returned `{name}`, which would do nothing; use {', '.join((*signals, *TERMS))}")
+    answer = _own_terms({name: column(name) for name in TERMS if name in named})
+    if not flags:
+        position, size = column(signals[0]), answer.pop("size", 1.0)
+        return answer | {"position": np.where(position == 0, 0.0, position * size)}
+    enters, exits, shorts, covers = (np.abs(column(name, is_flag=True)) > 0 for name in flags)
+    if flags == VECTORBT:  # there an entry also ends the other side
+        exits, covers = exits | shorts, covers | enters
+    return answer | dict(zip(FLAGS, np.array([enters, exits, shorts, covers], float), strict=True))
+
+
+def _position_among(named: Mapping[str, object]) -> str:
+    found = [name for name in POSITIONS if name in named]
+    if found[1:]:
+        raise ColumnsError("it returned both `position` and `signal`; return only the one that says what to hold")
+    if not found:
         raise ColumnsError(
             f"it returned the columns {', '.join(named)}; return one called position, signal, enter_long or entries,"
             " or mark the function with @columns(weights=True)"
         )
-    return answer | {"position": column(found[0])}
+    return found[0]
+
+
+def _own_terms(given: Answer) -> Answer:
+    """Return the size and the levels, with those of other engines in our units."""
+    if "size" in given and ((given["size"] < 0) | (given["size"] > 1)).any():
+        raise ColumnsError("its `size` must be a part of a full position, 0 to 1; for units, set risk.order_quantity")
+    if "stoploss" in given and (given["stoploss"] > 0).any():
+        raise ColumnsError("its `stoploss` must be a negative fraction, as in freqtrade; for a price, write `stop`")
+    terms = {name: given[name] for name in (*LEVELS, "size") if name in given}
+    for name, (level, factor) in FRACTIONS.items():
+        if name in given and level in terms:
+            raise ColumnsError(f"it returned `{name}` beside another column for its {level}; keep one")
+        if name in given:
+            terms[level] = factor * given[name]
+    if "sl_trail" in given:
+        if "stop_pct" not in terms or "trail_pct" in terms:
+            raise ColumnsError("its `sl_trail` says whether `sl_stop` trails; return these two, or only `trail_pct`")
+        terms["trail_pct"] = np.where(given["sl_trail"] > 0, terms["stop_pct"], np.nan)
+    return terms
 
 
 def _named(returned: Any) -> dict[str, Any]:
     if type(returned) is tuple and len(returned) in (2, 4):
-        return dict(zip(_VECTORBT, returned, strict=False))
+        return dict(zip(VECTORBT, returned, strict=False))
     if not (isinstance(returned, Mapping) or hasattr(returned, "columns")):
         return {"position": returned}
     named = {str(name).lower(): returned[name] for name in getattr(returned, "columns", returned)}
-    is_single = len(named) == 1 and not named.keys() & {*FLAGS, *_VECTORBT, *LEVELS}
+    is_single = len(named) == 1 and not (isinstance(returned, Mapping) or named.keys() & {*FLAGS, *VECTORBT, *TERMS})
     return {"position": named.popitem()[1]} if is_single else named
 
 

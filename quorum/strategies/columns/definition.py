@@ -112,7 +112,7 @@ def columns(
     """Mark a function from one instrument's frame of bars to its signal, which has a row per bar.
 
     Args:
-        function: It returns positions from -1 to 1, `(entries, exits)`, or a frame with such columns.
+        function: It returns positions (1 is full), `(entries, exits)`, or a frame with such columns.
         weights: It instead takes the closes of all instruments, and returns shares of equity in the same shape.
         series: Published series to add as columns, each as it was known at the bar's close.
         frame: The library of the frame. "numpy" is a dict of arrays.

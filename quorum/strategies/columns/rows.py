@@ -115,8 +115,8 @@ class Rows:
             until[rows] = np.minimum(until[rows], table.until)
             for name, column in columns.items():
                 column[rows, n] = table.columns[name]
-            for name, column in dates.items():  # a month ends when it has ended in all these markets
-                column[rows] = np.minimum(column[rows], table.dates[name])
+            for name, field in dates.items():  # a month ends when it has ended in all these markets
+                field[rows] = np.minimum(field[rows], table.dates[name])
         columns |= {name: np.fmax.reduce(columns[name], 1) for name, x in self._series.items() if x.instrument >= 0}
         is_hidden, has_dates = self._desk.book.has_members, all(each.has_dates for each in tables.values())
         since = {name: min(x.times[:1], default=np.inf) if is_hidden else -np.inf for name, x in tables.items()}

@@ -28,10 +28,11 @@ from quorum.connectors.files.trust import trusted_copy
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.targets import Target
-from quorum.strategies.columns.answers import FLAGS, Answer, ColumnsError, carried, signal_of, weights_of
+from quorum.strategies.columns.answers import Answer, ColumnsError, carried, signal_of, weights_of
 from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
 from quorum.strategies.columns.frames import Frames, library_of
 from quorum.strategies.columns.look_ahead import Truncations
+from quorum.strategies.columns.names import FLAGS
 from quorum.strategies.columns.rows import Rows, Table
 from quorum.strategies.host.errors import AnswerError, as_book_error, locate
 from quorum.strategies.host.inputs import Inputs, SavedInputs
@@ -168,15 +169,26 @@ class SignalRule(Rule):
 
     def __init__(self, holding: Holding, columns: Columns) -> None:
         super().__init__(holding, columns.definition, self._wanted, columns.inputs, columns.file)
-        self._columns = columns
+        self._columns, self._has_used_close = columns, False
 
-    def _wanted(self, bar: Bar, last: float, *_: object) -> Want | float | None:
+    def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
+        """See `Rule.answer`. With `same_close`, a bar that has stopped a trade begins none, as in vectorbt."""
+        ending = self._holding.ending
+        has_stopped = ending != self.memory.ending and ending.why in ("stop", "take-profit")
+        self._has_used_close = has_stopped and self._desk.book.execution.at == "same_close"
+        return super().answer(bar, now, price)
+
+    def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
         values = {name: x for name, column in answer.items() if not isnan(x := column.item(row))}
         if "position" in answer:
             position = values.pop("position", None)
+        elif self._has_used_close:
+            return None
         else:
             position = _after_flags(last, *(bool(values.pop(name, 0)) for name in FLAGS))
+            if position and "size" in answer:
+                position *= values.pop("size", 0.0)
             if self.memory.ending.why in ENDS_OF_A_TRADE:
                 self.memory.locked = 0  # unlike a position that stands, each flag is a new signal
         return Want(position, **values) if position and values else position

@@ -16,6 +16,7 @@ from quorum.agents.common.rejections import NOT_SHORTABLE
 from quorum.agents.desk import Holding
 from quorum.agents.goals.adoption import SAME, contradiction
 from quorum.agents.goals.auctions import size_of
+from quorum.agents.goals.sizer import largest_size
 from quorum.agents.series.define import Bar, Definition, Function, Want
 from quorum.agents.series.graph import ALL, Input, is_record
 from quorum.agents.series.score import in_words
@@ -27,7 +28,7 @@ from quorum.strategies.host.declared_state import declared, has_state
 from quorum.strategies.host.errors import AnswerError
 from quorum.strategies.host.history import Histories
 from quorum.strategies.host.inputs import Inputs
-from quorum.strategies.host.wants import MAX_LEGS, checked, leg_of
+from quorum.strategies.host.wants import MAX_LEGS, checked, leg_of, sizes_up_to
 
 SAME_TRADE_BARS = 3
 """Number of bars by which a signal may come earlier in the next future, and still begin the same trade."""
@@ -193,7 +194,11 @@ class Rule:
     def _held(self) -> float:
         """Return the signed fraction that is held and is not being stopped out."""
         trade = self._holding.trade
-        return trade.side * min(trade.size, 1.0) if trade and not trade.ended_by else 0.0
+        return (
+            trade.side * min(trade.size, float(largest_size(self._desk.limits)))
+            if trade and not trade.ended_by
+            else 0.0
+        )
 
     def _set_last(self) -> None:
         """Work out `last`: the first position that the rule asked for or, once a ladder has opened, what is held."""
@@ -241,8 +246,10 @@ class Rule:
         if len(wants) > MAX_LEGS:
             raise AnswerError(f"the rule returned {len(wants):,} orders; return the nearest {MAX_LEGS} at most")
         for want in wants:
-            if not -1.0 <= want.position <= 1.0:
-                raise AnswerError(f"the rule returned {want.position} as its position, which must be from -1 to 1")
+            if not abs(want.position) <= (most := largest_size(self._desk.limits)):
+                raise AnswerError(
+                    f"the rule returned {want.position} as its position, which must be {sizes_up_to(most)}"
+                )
         wants = self._unlocked(wants) if memory.locked else wants
         if memory.locked and not wants:
             return None

@@ -58,6 +58,11 @@ def checked(answer: Any) -> Want:
     return want
 
 
+def sizes_up_to(most: int) -> str:
+    """Return the range of valid positions in words."""
+    return "from -1 to 1, " + (f"or up to {most} times that for leverage" if most > 1 else "since `risk` states a size")
+
+
 def _contradiction(want: Want) -> str:
     if want.at not in (None, "open", "close"):
         return f'at={want.at!r}; write at="open" or at="close"'

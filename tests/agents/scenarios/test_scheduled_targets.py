@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from typing import Any
 
 import pytest
@@ -46,7 +47,7 @@ def test_an_urgent_exit_replaces_one_that_waits_for_the_close(urgent: Event) -> 
     scene.restart()
     answers = scene.send(urgent)
     order = only(OrderRequested, answers)
-    assert (cancels(answers), order.quantity, order.auction, order.place_from) == ({waiting.id}, 10, None, 0)
+    assert (cancels(answers), order.quantity, order.auction, order.place_from) == ({waiting.id}, Decimal(10), None, 0)
 
 
 def test_an_entry_that_is_wanted_now_leaves_the_auction() -> None:
@@ -68,7 +69,7 @@ def test_a_stop_outlasts_a_newer_size_a_split_and_a_restart() -> None:
     scene.send(at_close(2, 0.5, stop=90.0), at_close(3, 1), split)
     scene.restart()
     orders = orders_in(scene.send(bar(45, 50.0)))
-    assert (orders["entry"].place_from, orders["stop"].trigger_price) == (at(59.5), 45)
+    assert (orders["entry"].place_from, orders["stop"].trigger_price) == (at(59.5), Decimal(45))
 
 
 @pytest.mark.parametrize(("size", "held"), [(1, 5), (0.2, 2), (-1, 0)])
@@ -92,4 +93,8 @@ def test_a_target_follows_a_roll() -> None:
     scene = Scene(target_book([future(NEAR, 30, roll_to=FAR), future(FAR, 9_000)], risk=RISK))
     scene.send(clock(0), bar(1, 100.0, key=NEAR), bar(1, 105.0, key=FAR), at_close(2, 1, NEAR, stop=90.0))
     orders = orders_in(scene.send(clock(1_400), clock(1_425)))
-    assert (orders["entry"].instrument, orders["entry"].auction, orders["stop"].trigger_price) == (FAR, "close", 95)
+    assert (orders["entry"].instrument, orders["entry"].auction, orders["stop"].trigger_price) == (
+        FAR,
+        "close",
+        Decimal(95),
+    )

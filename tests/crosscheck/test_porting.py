@@ -1,0 +1,141 @@
+"""What people bring from other engines either gives the number that they expect, or says why not."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+
+import quorum
+from quorum import Want
+from quorum.schemas.errors import QuorumError
+from tests.crosscheck.test_signals import DAYS, ONE, UP, YAHOO, fills, pd, rebalanced, stock
+
+pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
+
+
+@pytest.fixture(autouse=True)
+def _in_own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def always(**terms: Any) -> Any:
+    return lambda df: {"entries": df.Close > 0, **terms}
+
+
+def beside(**columns: Any) -> Any:
+    return lambda df: df.assign(enter_long=df.Close > 0, **columns)
+
+
+def caveats(**arguments: Any) -> str:
+    return " ".join(quorum.replay(**{"bars": ONE} | arguments).caveats)
+
+
+@pytest.mark.parametrize(
+    ("theirs", "ours"),
+    [
+        (always(sl_stop=0.02, sl_trail=True), always(trail_pct=2)),
+        (always(sl_stop=0.02, sl_trail=False), always(stop_pct=2)),
+        (beside(stoploss=-0.02), always(stop_pct=2)),
+        (always(size=0.5), lambda df: 0.5 * (df.Close > 0)),
+        (beside(tp=1, top=1, signal=1, sl=2, stop_pct=2), always(stop_pct=2)),
+    ],
+)
+def test_the_terms_of_other_engines_mean_what_they_do_there(theirs: Any, ours: Any) -> None:
+    assert fills(bars=ONE, rule=theirs) == fills(bars=ONE, rule=ours) != fills(bars=ONE, rule=always())
+
+
+@pytest.mark.parametrize(
+    ("rule", "refusal"),
+    [
+        (always(fees=0.001), "`fees`, which would do nothing"),
+        (always(size=100), "part of a full position"),
+        (always(sl_trail=True), "whether `sl_stop` trails"),
+        (always(sl_stop=0.1, stop_pct=5), "keep one"),
+        (beside(stop_loss=0.03), "`sl_stop` for a fraction"),
+        (beside(stoploss=45), "negative fraction"),
+        (beside(exit_lng=0), "write `exit_long`"),
+        (beside(exits=0), "write `exit_long`"),
+        (beside(sell=0), "write `exit_long`"),
+        (lambda df: df.assign(signal=1, position=0), "both `position` and `signal`"),
+    ],
+)
+def test_a_column_that_would_be_lost_is_refused(rule: Any, refusal: str) -> None:
+    with pytest.raises(QuorumError, match=refusal):
+        quorum.replay(bars=ONE, rule=rule)
+
+
+def test_at_the_same_close_the_bar_of_a_stop_opens_no_trade() -> None:
+    entry, expected = 0.0, []
+    for close in ONE.Close:
+        if not entry or abs(close / entry - 1) >= 0.02:
+            entry = 0.0 if entry else close
+            expected.append(close)
+    done = fills(bars=ONE[["Close"]], rule=always(sl_stop=0.02, tp_stop=0.02), execution={"at": "same_close"})
+    assert [price for _, price, _ in done] == expected
+
+
+def test_without_slippage_a_stop_fills_at_its_price() -> None:
+    bars = ONE[:3].assign(Low=[45, 45, 35])
+    assert fills(bars=bars, rule=always(stop=40))[1][1] == 40
+
+
+def test_a_signal_of_two_holds_twice_the_equity() -> None:
+    expected = rebalanced((2.0 * UP[UP.ne(UP.shift())]).to_frame("AAA").assign(KEY=0, T=0))
+    assert fills(bars={"AAA": ONE}, signal=2 * UP) == expected
+    with pytest.raises(QuorumError, match="`risk` states a size"):
+        quorum.replay(bars=ONE, signal=2 * UP, risk={"order_pct": 10})
+
+
+def test_the_turn_of_the_month_follows_from_the_calendar() -> None:
+    def turn(_df: Any, session_of_month: Any, sessions_left_in_month: Any) -> Any:
+        return (session_of_month <= 2) | (sessions_left_in_month <= 2)
+
+    def rule(bar: Any, last: float) -> Any:
+        return turn(None, bar.session_of_month, bar.sessions_left_in_month)
+
+    bars = ONE[DAYS < "2023-06"]
+    months = bars.groupby(bars.index.month)
+    signal = turn(None, months.cumcount() + 1, months.cumcount(ascending=False))
+    assert fills(bars=bars, rule=turn) == fills(bars=bars, rule=rule) == fills(bars=bars, signal=signal)
+
+
+@pytest.mark.parametrize(("term", "price", "low", "high"), [("trigger", 60, 50, 61), ("limit", 40, 39, 50)])
+def test_a_resting_entry_that_grows_stays_one_order(term: str, price: int, low: int, high: int) -> None:
+    def grows(bar: Any, last: float) -> Want:
+        return Want(min(bar.day, 3) / 10, stop=30, **{term: price})
+
+    bars = ONE[:4].assign(Open=50, Close=50, Low=[50, 50, 50, low], High=[50, 50, 50, high])
+    assert quorum.replay(bars=bars, rule=grows).fills.to_pandas().quantity.tolist() == [30_000 / max(price, 50)]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "caveat"),
+    [
+        ({"signal": ONE.Close.shift(-1) > ONE.Close}, "foretells the next bar"),
+        ({"bars": ONE[::-1], "signal": UP[::-1]}, "newest first"),
+        ({"bars": YAHOO, "weights": YAHOO.Close.resample("MS").last() / 200}, "a month ahead"),
+        ({"rule": always(stop=0.03)}, "`stop` is a price"),
+        ({"rule": always(stop_pct=0.03)}, "Every stop began within"),
+        ({"rule": always(trail_pct=0.03)}, "Every stop began within"),
+        ({"rule": always(take_profit_pct=0.1)}, "Every take-profit began within"),
+        ({"signal": UP, "venue": {"taker_bps": 0.001}}, "basis points"),
+        ({"bars": ONE.mul(1.05 ** np.arange(len(ONE)), axis=0), "signal": UP}, "larger or smaller than intended"),
+        ({"weights": -100.0 * UP}, "no equity is left"),
+        ({"weights": 60.0 * UP}, "for 60 %, write 0.6"),
+    ],
+)
+def test_a_likely_mistake_gets_a_caveat(arguments: dict[str, Any], caveat: str) -> None:
+    assert caveat in caveats(**arguments)
+    assert caveat not in caveats(signal=UP[:6]) + caveats(rule=always(stop_pct=30, take_profit_pct=30))
+
+
+@pytest.mark.parametrize("zone", [None, "Europe/Berlin"])
+def test_weeks_that_pandas_labels_by_their_sundays_end_there(zone: str | None) -> None:
+    bars = stock(3, pd.date_range("2023-01-08", periods=20, freq="W", tz=zone))
+    run = quorum.replay(bars=bars, signal=bars.Close > 0)
+    (fill,) = run.fills.to_pylist()
+    assert f"{fill['timestamp']:%F}" == "2023-01-09"
+    assert "last days of their weeks" in run.caveats[0]

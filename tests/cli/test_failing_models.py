@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 import yaml
 
+from benchmarks.pinned import pinned
 from quorum.connectors.models import client
 from quorum.replay.cassette import ask_models
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
@@ -40,16 +41,18 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 def run(command: str, folder: Path, server: Server, *options: str, **changes: Any) -> CommandResult:
     prices = {"usd_per_million_prompt_tokens": 1.25, "usd_per_million_reply_tokens": 10}
     model = {"kind": "openai", "model_id": "x", "endpoint": WIRE.endpoint(server), "max_concurrent": 1, **prices}
-    book = {
-        "name": "b",
-        "archive": "archive",
-        "instruments": [{"id": BTC}],
-        "features": {"ema_fast": 3, "ema_slow": 40},
-        "models": {"m": model, "trend": {"kind": "trend"}},
-        "analysts": {"models": ["m", "trend"], "deadline_s": int(PATIENCE_S)},
-        "consensus": {"agree": 2, "fallback": "trend"},
-        "strategy": {"rule": "none"},
-    }
+    book = pinned(
+        {
+            "name": "b",
+            "archive": "archive",
+            "instruments": [{"id": BTC}],
+            "features": {"ema_fast": 3, "ema_slow": 40},
+            "models": {"m": model, "trend": {"kind": "trend"}},
+            "analysts": {"models": ["m", "trend"], "deadline_s": int(PATIENCE_S)},
+            "consensus": {"agree": 2, "fallback": "trend"},
+            "strategy": {"rule": "none"},
+        }
+    )
     (folder / "book.yaml").write_text(yaml.safe_dump(book | changes))
     out = () if command == "models record" else ("--out", str(folder / command))
     return quorum(*command.split(), folder / "book.yaml", "--cassette", folder / "c", *out, *options)

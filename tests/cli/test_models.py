@@ -7,7 +7,9 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
+import yaml
 
+from benchmarks.pinned import pinned
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.book.files import load_book
@@ -123,6 +125,7 @@ def test_rejects_an_unknown_or_unpriced_model_in_one_sentence(path: Path, tmp_pa
 def test_live_refuses_a_book_whose_model_has_no_api_key(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("OPENAI_API_KEY", raising=False)
     error = "book b: models.big: the key is missing: set the environment variable OPENAI_API_KEY"
+    path.write_text(yaml.safe_dump(pinned(yaml.safe_load(BOOK))))
     assert refusal("live", path) == error
 
 

@@ -12,6 +12,7 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from benchmarks.pinned import pinned
 from quorum.agents.common.changes import differences
 from quorum.connectors.files.trust import is_trusted, may_run_live
 from quorum.schemas.book.code import Code
@@ -50,7 +51,7 @@ def write_book(model: object = MINE, source: str = IMPURE, file: str = "book.yam
         "consensus": {"agree": 1},
         "models": {"m": model},
     }
-    Path(file).write_text(json.dumps(settings))
+    Path(file).write_text(json.dumps(pinned(settings)))
     Path("mine.py").write_text(source)
 
 

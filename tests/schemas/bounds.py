@@ -16,12 +16,23 @@ from quorum.schemas.events.control import HistoryGiven, PastBar, Reading
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.lessons import LessonProposed, Sample
-from quorum.schemas.events.parts import AccountPart, CandlesPart, Passage, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import (
+    AccountPart,
+    CandlesPart,
+    FigurePart,
+    Passage,
+    ReturnsPart,
+    TermsPart,
+    ValuePart,
+    VotePart,
+)
 from quorum.schemas.events.rollout import CandidateScored, Performance
 from quorum.schemas.events.targets import EntryCap, EntryChecked, Leg, Levels, Target, TargetsStated
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import (
+    Brief,
     InstructionPart,
+    OpinionPart,
     PricePart,
     QuestionAsked,
     TextPart,
@@ -46,6 +57,10 @@ PARTS: dict[type[Record], tuple[type[Record], str, int | None]] = {
     ValuePart: (QuestionAsked, "prompt", 6),
     VotePart: (QuestionAsked, "prompt", 7),
     AccountPart: (QuestionAsked, "prompt", 8),
+    ReturnsPart: (QuestionAsked, "prompt", 9),
+    FigurePart: (QuestionAsked, "prompt", 10),
+    OpinionPart: (QuestionAsked, "prompt", 11),
+    Brief: (QuestionAsked, "briefs", 0),
     Passage: (PassagesRetrieved, "passages", 0),
     Reading: (HistoryGiven, "readings", 0),
     Target: (TargetsStated, "targets", 0),
@@ -114,11 +129,12 @@ NUMBERS = {
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
         InstructionPart.sample ActionApplied.factor
         PricePart.texts_left_out TextPart.retellings TermsPart.opens_in_min
+        ReturnsPart.peers
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed JournalProcessed.working_orders SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
-        VotePart.confidence
+        VotePart.confidence OpinionPart.confidence
         LessonProposed.p_value Performance.accuracy Performance.low Performance.high Performance.one_sided
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence PortfolioScaled.scale
@@ -132,6 +148,7 @@ NUMBERS = {
     "0 to 100": "PricePart.rsi Levels.stop_pct Levels.trail_pct TargetsStated.tolerance_pct",
     "time": """
         Passage.observed_at PassagesRequested.deadline_at
+        ReturnsPart.observed_at FigurePart.observed_at FigurePart.about
         TermsPart.observed_at CandlesPart.observed_at ValuePart.observed_at VotePart.observed_at
         AccountPart.observed_at Reading.about Reading.observed_at
         PredictionsScored.since PredictionsScored.until
@@ -150,6 +167,7 @@ NUMBERS = {
     "any": """
         PositionWanted.position
         Leg.size EntryCap.notional CheckRequested.notional CheckRequested.stop_price
+        FigurePart.value FigurePart.year_before
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
         VotePart.return_pct AccountPart.position_pct AccountPart.cash_pct AccountPart.entry_price AccountPart.quantity
         AccountPart.equity
@@ -219,6 +237,7 @@ MULTILINE = {
         InstructionPart.text TextPart.text TextPart.last_headline""",
     2_000: """
         Target.reason StrategyFailed.error StrategyWarned.text EntryCap.reason HaltRequested.reason
+        Brief.role OpinionPart.text
         Passage.text PassagesRequested.query PassagesRetrieved.failure
         LessonApproved.reason LessonDismissed.reason RulesChanged.reason RulesProposed.reason NoticeQueued.text
         PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
@@ -268,6 +287,7 @@ MAY_BE_EMPTY = """
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
+    ReturnsPart.market Brief.role Brief.prompt_sha256 OpinionPart.text
     RecordRefused.reason InstructionPart.text TextPart.source TextPart.text TextPart.about
     TextPart.last_headline TermsPart.name TermsPart.zone
     BookChangeRequested.reason BookChangeRequested.replaces_sha256

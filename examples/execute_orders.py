@@ -185,7 +185,7 @@ class Executor:
             return max(-self.held(order), Decimal(0)), "no position left to close"
         stops = [o for o in self.open.values() if o.get("protects") == order["id"] and o["order_type"] == "stop"]
         if any(stop.get("trigger_price") and self.is_reached(stop, price) for stop in stops):
-            return Decimal(0), "the price has passed its stop"
+            return Decimal(0), "the price has passed its stop or target"
         if order.get("max_notional"):
             held = max(self.held(order), Decimal(0))  # from earlier entries
             room = Decimal(order["max_notional"]) / price // LOT * LOT - held

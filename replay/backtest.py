@@ -165,6 +165,11 @@ class Backtest(Engine):
         reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
         return reader.inputs.published.missed if reader else {}
 
+    def doubted_columns(self) -> list[str]:
+        """Return the columns of the strategy's answer that may not have done what its author expects."""
+        reader = self.strategy.strategy if isinstance(self.strategy, Host) else None
+        return sorted(reader.columns.doubted) if reader and reader.columns else []
+
     def complete(self) -> None:
         """Replay all the data, with garbage collection paused."""
         with gc_paused():

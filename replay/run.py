@@ -185,10 +185,12 @@ def run_facts(
     source: Archive,
     ended: dict[str, int] | None = None,
     missed: dict[str, int] | None = None,
+    doubted: list[str] | None = None,
 ) -> dict[str, object]:
-    """Return the inputs of a completed replay. `ended` and `missed` are such series of a strategy that was not run."""
+    """Return the inputs of a completed replay. The last three arguments are facts about a strategy that was not run."""
     ended = (ended or {}) | dict(engine.ended_series())
     missed = (missed or {}) | engine.missed_series()
+    doubted = doubted or engine.doubted_columns()
     refused = Counter(source.refused) + Counter(duplicate=source.contradicting)
     return {
         "market_events": engine.rows,
@@ -197,6 +199,7 @@ def run_facts(
         **engine.exchange.lacking_data,
         **({"ended_series": ended} if ended else {}),
         **({"missed_series": missed} if missed else {}),
+        **({"doubted_columns": doubted} if doubted else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "duplicates_dropped": source.dropped,

@@ -30,7 +30,7 @@ from quorum.agents.executor.state import (
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import NO_ROOM, OPPOSED, OrderCanceled, OrderExpired, OrderRejected
+from quorum.schemas.events.execution import NO_ROOM, OPPOSED, PASSED, OrderCanceled, OrderExpired, OrderRejected
 
 MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
@@ -152,8 +152,8 @@ def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) 
     elif request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
         if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
             end(state, order, OrderCanceled, OPPOSED)
-    elif passed := _passed_level(state, inst, order, price):
-        end(state, order, OrderCanceled, f"the market has passed its {passed}")
+    elif _passed_level(state, inst, order, price):
+        end(state, order, OrderCanceled, PASSED)
     elif quantity <= ZERO or (held and quantity < order.left and _is_too_small(inst, quantity, unit)):
         end(state, order, OrderCanceled, NO_ROOM)
     elif breach := _breach(state, inst, order, quantity, unit, held):

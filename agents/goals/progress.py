@@ -17,7 +17,7 @@ from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.state.trading import Ending, Lot, Managed, Order, SizedLeg, Terms, Trade, Why
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.schemas.events.execution import AT_LIMIT, NO_ROOM, OrderFilled
+from quorum.schemas.events.execution import AT_LIMIT, NO_ROOM, PASSED, OrderFilled
 from quorum.schemas.events.targets import Levels
 
 _IN_WORDS: dict[Why, str] = {
@@ -135,9 +135,11 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
     """Note that an entry has ended unfilled, or in part.
 
     If a limit or the balance has left no room for its rest, it counts as complete. After a halt, and for an entry at
-    the market, what is missing is sized anew, because it may be long until it is placed.
+    the market, what is missing is sized anew, because it may be long until it is placed. But if the price has passed a
+    level of the market entry that was to open a trade, that trade is over, as if it had filled and closed at once.
     """
     goal, terms, trade = holding.goal, entry.terms, holding.trade
+    has_passed = reason == PASSED and goal.unit == "fraction" and not entry.is_canceling
     for leg in (goal.now, *goal.adds):
         if leg is None or not terms.is_entry(leg.side, leg.limit, leg.trigger):
             continue
@@ -145,6 +147,8 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
         if reason in (AT_LIMIT, NO_ROOM) and trade and held and (leg.is_firm or not entry.has_filled):
             settle_for(holding, leg, min(leg.quantity, held))
             trade.size, goal.adds = max(trade.size, leg.size), [each for each in goal.adds if each is not leg]
+        elif has_passed and leg is goal.now and not holding.reach(leg.side):
+            drop_leg(desk, holding, leg, "passed")
         elif leg.schedule and not entry.is_canceling:
             continue
         elif is_tried_once(holding, leg):

@@ -117,7 +117,9 @@ function most(order, price) {
   if (order.reduce_only) return [held < 0n ? -held : 0n, "no position left to close"];
   for (const [stop] of open.values()) {
     const isItsStop = stop.protects === order.id && stop.order_type === "stop";
-    if (isItsStop && stop.trigger_price && isReached(stop, price)) return [0n, "the price has passed its stop"];
+    if (isItsStop && stop.trigger_price && isReached(stop, price)) {
+      return [0n, "the price has passed its stop or target"];
+    }
   }
   if (!order.max_notional) return [toUnits(order.quantity), ""];
   const quantity = (toUnits(order.max_notional) * 10n ** BigInt(PLACES)) / price - (held > 0n ? held : 0n);

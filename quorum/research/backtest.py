@@ -18,6 +18,7 @@ from quorum.connectors.environment import keys_restored
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
+from quorum.reports.measures.routine import by_importance, digest
 from quorum.research.alternatives import FOLLOWERS, build_alternative, read_vary, suffix_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.comparison import Sweep
@@ -89,7 +90,6 @@ def replay(
     data, path, archive, caveats, naming = _prepared(
         book, rule, params, changes, archive, _Given(bars, _followed(signal, weights), series or {})
     )
-    _warn(caveats)
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)
     folder = _folder(built.name, built, sources, log) if out is None else Path(out)
@@ -99,8 +99,8 @@ def replay(
     if (ended := run_with_progress(running)).interrupted:
         raise KeyboardInterrupt(f"the partial run is in {folder}")
     run = Run(_renamed(folder, built.name, ended.log_sha256) if out is None and callable(rule) else folder, naming)
-    _warn((*running.unanswered, *run.caveats))
     run.caveats = (*caveats, *run.caveats)
+    _warn((*running.unanswered, *run.caveats))
     return run
 
 
@@ -154,7 +154,7 @@ def sweep(
     if out is None and callable(rule):
         folder = _renamed(folder, f"{built.name}-sweep", (folder / TABLE).read_bytes())
     swept = Sweep(folder, outcomes, verdict)
-    swept.caveats = (*caveats, *swept.caveats)
+    swept.caveats = by_importance(*caveats, *swept.caveats)
     _warn(swept.caveats)
     return swept
 
@@ -246,5 +246,5 @@ def _renamed(folder: Path, name: str, result: object) -> Path:
 
 
 def _warn(sentences: Iterable[str]) -> None:
-    for sentence in sentences:
-        warnings.warn(sentence, CaveatWarning, stacklevel=4)  # the caller, beyond `keys_restored`
+    if text := digest(sentences):
+        warnings.warn(text, CaveatWarning, stacklevel=4)  # the caller, beyond `keys_restored`

@@ -67,6 +67,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     unmodeled: dict[str, dict[str, list[int]]] = {}
     ended_series: dict[str, int] = {}
     missed_series: dict[str, int] = {}
+    doubted_columns: list[str] = []
     warm_up: WarmUp | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
@@ -289,7 +290,9 @@ class Repeated:
     def _check_figures(self, stated: Stated, log_sha256: str, *, archive_changed: bool) -> tuple[str, ...]:
         """Rebuild the run's figures from what is proven, and from the few facts that only its summary contains."""
         ended, missed = ({}, {}) if self._runs_code else (stated.run.ended_series, stated.run.missed_series)
-        facts = run_facts(self._engine, self._gateway, self._source, ended, missed)
+        if doubted := [] if self._runs_code else stated.run.doubted_columns:
+            self._trusted.append("the caveats about the columns that the strategy returned")
+        facts = run_facts(self._engine, self._gateway, self._source, ended, missed, doubted)
         facts = self._with_archive(facts, stated.run, has_changed=archive_changed)
         if warm_up := stated.run.warm_up:
             is_enough = self._engine.warmed if self._runs_code else warm_up.is_enough

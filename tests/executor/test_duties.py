@@ -235,7 +235,7 @@ def test_an_entry_is_canceled_beyond_its_stop_cut_to_its_notional_and_expired_on
     case.order("large", max_notional=D(150))
     case.order("resting", limit_price=D(95), expires_at=case.engine.clock() + 3 * NS_PER_S)
     case.run(3)
-    assert case.last() == "OrderCanceled the market has passed its stop"
+    assert case.last() == "OrderCanceled the price has passed its stop or target"
     assert (case.held(), case.last("large")) == (
         D("1.497"),
         "OrderCanceled the rest would exceed max_notional or the balance",

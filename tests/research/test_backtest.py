@@ -138,7 +138,7 @@ def test_a_log_of_decisions_gives_the_same_tables(run: quorum.Run) -> None:
 def test_a_run_without_trades_warns_and_has_empty_tables(run: quorum.Run) -> None:
     with pytest.warns(quorum.CaveatWarning) as caught:
         idle = quorum.replay(BTC, end="2024-01-01T01:00")
-    assert (str(caught[-1].message), caught[-1].filename) == (idle.caveats[-1], __file__)
+    assert (str(caught[-1].message), caught[-1].filename) == ("\n".join(idle.caveats), __file__)
     assert idle.caveats[0] in repr(idle)
     assert (len(idle.trades), idle.trades.schema) == (0, run.trades.schema)
     assert idle.plot().data

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import numpy as np
+import pyarrow as pa
 import pytest
 
-from quorum import QuorumError, columns, replay, sweep
+from quorum import CaveatWarning, QuorumError, columns, replay, sweep
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -22,7 +24,7 @@ from quorum.storage.warm_up_bars import histories
 from quorum.strategies.host.loading import code_of
 from tests.agents.scene import all_of
 from tests.cli.commands import EXAMPLES, quorum
-from tests.core.runs import at, daily_book, days, event, quote, replayed
+from tests.core.runs import Replayed, at, daily_book, days, event, quote, replayed
 from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
 from tests.simulation.hostile import frame_of
@@ -142,6 +144,55 @@ def test_what_an_answer_holds_at_the_next_close(answer: dict[str, list[float]], 
 def test_a_faulty_function_has_no_result(function: Any, options: dict[str, Any], words: str) -> None:
     with pytest.raises(QuorumError, match=words):
         backtested(function, **options)
+
+
+def following(market: Any, **answer: list[float]) -> Replayed:
+    padded = {name: x + [np.nan] * len(market) for name, x in answer.items()}
+    strategy = columns(lambda close: {name: x[: len(close)] for name, x in padded.items()}, frame="numpy")
+    return replayed(daily_book(instrument={"shortable": True}), strategy, market)
+
+
+@pytest.mark.parametrize(("name", "level", "opens"), [("stop", 95, 90), ("take_profit", 105, 110)])
+def test_an_entry_that_opens_beyond_its_level_waits_for_a_new_signal(name: str, level: float, opens: int) -> None:
+    market = days(100, (opens, 110, 90, 100), 100, 100, 100)
+    assert following(market, entries=[1, 0, 0, 1], **{name: [level] * 4}).fills() == [(4, "A", 100, 100)]
+
+
+@pytest.mark.parametrize(("name", "side"), [("entries", 1), ("short_entries", -1), ("position", 1), ("position", -1)])
+def test_a_trailing_price_never_moves_back_and_starts_afresh(name: str, side: int) -> None:
+    prices = [100 + side * gain for gain in (0, 0, 10, 10, 10, 0, 0, -5, -20)]
+    market = days(*((a, max(a, b), min(a, b), b) for a, b in pairwise(prices)))
+    trail = [100 + side * gain for gain in (-10, 5, np.nan, 2, 2, -10, -12)]
+    run = following(market, trail_price=trail, **{name: [side, np.nan, np.nan, np.nan, 0, side]})
+    assert [side * (price - 100) for *_, price in run.fills()] == [0, 5, 0, -10]
+    assert not run.loop.doubted_columns()
+
+
+@pytest.mark.parametrize(("stop", "doubted"), [([90, 91, 92], ["stop"]), ([90, 90, 90], []), ([90, np.nan, 92], [])])
+def test_a_level_that_changes_in_vain_is_noted(stop: list[float], doubted: list[str]) -> None:
+    assert following(days(100, 100, 100), entries=[1, 0, 1], stop=stop).loop.doubted_columns() == doubted
+
+
+@pytest.mark.parametrize(("a", "b", "doubted"), [(1, -1, True), (1, 1, True), (1, 0, False), (0.5, -0.5, False)])
+def test_weights_that_look_like_signals_are_noted(a: float, b: float, doubted: bool) -> None:
+    source = f"def wanted(closes): return np.tile([{a}, {b}], (len(closes.time), 1))"
+    run = Backtest(book_of(f'@columns(frame="numpy", weights=True)\n{source}'), Data([MARKET]))
+    run.foresee()
+    assert run.doubted_columns() == ["weights"] * doubted
+
+
+def test_one_warning_puts_routine_caveats_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    bars = pa.table({"date": np.busday_offset("2024-01-04", np.arange(60)), "close": [100.0] + [104.0] * 59})
+    rule = columns(lambda close: {"entries": close == 100, "stop": close - 10}, frame="numpy")
+    with pytest.warns(CaveatWarning) as caught:
+        run = replay(bars=bars, rule=rule)
+    ((stop, closes, routine),) = (str(each.message).splitlines() for each in caught)
+    assert stop.startswith("The function's `stop` changed during trades")
+    assert "`same_close`" in closes
+    assert routine.startswith("Routine: no dividends, entries off their size, a small free loan;")
+    assert "on 2024-01-05" in run.caveats[-1]  # a Friday, whose bar ends on Saturday
+    assert "caveats about the columns" in " ".join(quorum("audit", run.folder).out.split())
 
 
 def test_rows_within_the_warm_up_do_not_count() -> None:

@@ -5,7 +5,7 @@ They say why a book will not trade or did not, who made its decisions, and what 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -19,6 +19,8 @@ from quorum.reports.explain.describe import setting_of
 from quorum.reports.measures.answer_coverage import Coverage, in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks
+from quorum.reports.measures.routine import SMALL_LOAN
+from quorum.reports.measures.trading_days import TradingDays
 from quorum.reports.measures.trading_watch import TradingWatch
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book
@@ -30,6 +32,8 @@ WARM_UP_SHARE = 0.05
 """Share of a run from which a rule's warm-up distorts its figures."""
 CREDIT_SHARE = 0.01
 """Share of the starting cash below which a negative balance is fees and slippage of a full-size order, not a loan."""
+SMALL_LOAN_SHARE = 0.1
+"""Share of equity up to which a loan is routine: a full-size order takes one when the market opens higher."""
 SAMPLED_TEXTS = 1_000
 _HELD_FOR = {
     "injection": "for instructing a model",
@@ -216,8 +220,9 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
         )
     if watch.missed:
         yield (
-            f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A real"
-            " venue may have filled them, so the result may be too good; use finer data."
+            f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A market"
+            " entry then waits for a new signal. An engine or a venue that fills it and closes it at once has one more"
+            " trade, with its costs and any loss."
         )
     if watch.crowded_out:
         yield (
@@ -265,6 +270,23 @@ def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
             " known after the close, so the older one was traded. If it is out by the close, give it that `known_at`,"
             " or pass it to quorum.replay as `weights`."
         )
+
+
+def of_columns(doubted: Sequence[str]) -> dict[str, str]:
+    """Return a caveat, by its kind, for the columns of a function's answer that may have been meant otherwise."""
+    if "weights" in doubted:
+        return {
+            "signals as weights": "The function's table has only -1, 0 and 1, like signals, but counts as weights: 1 is"
+            " all of the equity, and every row rebalances. To share the equity and trade only changes, pass the table"
+            " as `signal=`."
+        }
+    if doubted:
+        return {
+            "fixed levels": f"The function's {' and '.join(f'`{name}`' for name in doubted)} changed during trades, but"
+            " only the value in an entry's row counts. To trail a stop, return its price as `trail_price`; if a level"
+            " is meant to stay, write `.where(entries)` after it."
+        }
+    return {}
 
 
 _OBSTACLES = {
@@ -333,18 +355,19 @@ def final_debt(equity: float, currency: str) -> Iterator[str]:
         yield f"The account owes {-equity:,.2f} {currency}: its equity ended below zero; {NO_MARGIN_CALL}."
 
 
-def debt_caveats(marks: Marks, currency: str, *, has_margin: bool = False) -> Iterator[str]:
+def debt_caveats(marks: Marks, days: TradingDays, currency: str, *, has_margin: bool = False) -> Iterator[str]:
     """Yield what the account owes at the end, or owed during the run. Contracts on margin are no loan."""
     lowest, least = int(marks.equity.argmin()), int(marks.cash.argmin())
     owed, lent = -float(marks.equity[lowest]), -float(marks.cash[least])
     if marks.equity[-1] < 0:
         yield from final_debt(float(marks.equity[-1]), currency)
     elif owed > 0:
-        at = formats.moment(int(marks.times[lowest]))
-        yield f"The account owed {owed:,.2f} {currency} at {at} UTC: its equity was below zero; {NO_MARGIN_CALL}."
+        day = formats.day(days.date_of(marks.times, lowest) * NS_PER_DAY)
+        yield f"The account owed {owed:,.2f} {currency} on {day}: its equity was below zero; {NO_MARGIN_CALL}."
     elif not has_margin and lent > CREDIT_SHARE * marks.equity[0]:
-        at = formats.moment(int(marks.times[least]))
-        yield f"The account owed its broker {lent:,.2f} {currency} at {at} UTC, and paid no interest on it."
+        day = formats.day(days.date_of(marks.times, least) * NS_PER_DAY)
+        unpaid = SMALL_LOAN if lent <= SMALL_LOAN_SHARE * marks.equity[least] else "paid no interest on it"
+        yield f"The account owed its broker {lent:,.2f} {currency} on {day}, and {unpaid}."
 
 
 def _span(ns: int) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from math import inf, sqrt
 
+from quorum.reports.measures.routine import OFF_SIZE
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
@@ -62,7 +63,7 @@ class Surprises:
             yield f"Every stop began over {FAR_PCT:g} % from its entry. `stop` is a price: for 3 %, write stop_pct=3."
         if self._drifted and book.risk.order_quantity is None:
             yield (
-                f"Entries that were over {DRIFT_PCT:g} % larger or smaller than intended: {self._drifted:,}, by up to"
+                f"Entries that were over {DRIFT_PCT:g} % {OFF_SIZE}: {self._drifted:,}, by up to"
                 f" {self._most_drift_pct:.1f} %. An order is sized before its price is known: on bars at the previous"
                 " close, also for an auction. A calculation that sizes at the fill gets another result."
             )

@@ -67,6 +67,10 @@ class TradingDays(NamedTuple):
         ends[-1:] = len(times) - 1
         return ends
 
+    def date_of(self, times: Ints, mark: int) -> int:
+        """Return the date of the day to which the mark with this index belongs."""
+        return int(self.dates[self.ends(times).searchsorted(mark)])
+
     def bounds(self, times: Ints) -> Ints:
         """Return the indices of the marks between which returns are measured."""
         return np.append(0, self.ends(times)[self.first :])

@@ -19,6 +19,7 @@ from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
 from quorum.display import formats
 from quorum.reports.measures.curves import total_return
+from quorum.reports.measures.routine import FREE_SHORTS, NO_CARRY
 from quorum.reports.measures.trading_watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
@@ -132,7 +133,8 @@ _CONSEQUENCES = {
     "jump": "the price jumps, although its splits are accounted for, which counted as a gain or a loss; check the data",
     "closes": (
         "the bars have only a close, so orders filled at the next close instead of the next open, and stops and limits"
-        " saw no price in between"
+        " saw no price in between; to fill at the signal's own close, as bt and vectorbt do, set execution.at to"
+        " `same_close`"
     ),
     "same closes": "the bars have only a close, so stops and limits saw no price in between",
     "dividends": (
@@ -162,7 +164,7 @@ _CONSEQUENCES = {
         "the prices end, so it was taken as delisted, at its last price; if holders got less, import the delisting with"
         " its price"
     ),
-    "carry": "positions earned and paid no dividends or interest; the result is wrong unless the prices include them",
+    "carry": f"{NO_CARRY}; the result is wrong unless the prices include them",
     "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
     "below": (
         "prices were below zero, where positions are valued and closed, but none is opened, no stop follows and no"
@@ -177,10 +179,7 @@ _CONSEQUENCES = {
         " share of the limits, and a rule that compares instruments goes on seeing that price"
     ),
     "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
-    "borrowed": (
-        f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost;"
-        " set venue.borrow_pct"
-    ),
+    "borrowed": (f"{FREE_SHORTS}; the amount is what {BORROW_RATE:.0%} a year would cost; set venue.borrow_pct"),
     "rate": "the exchange rate is missing, so entries were refused and amounts kept the last rate; import its prices",
     "loan": (
         "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"

@@ -15,6 +15,7 @@ from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRe
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import Exposure
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
+from quorum.reports.measures.routine import by_importance
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
 from quorum.reports.measures.trades import Bookings, Fill, Trading
@@ -153,7 +154,7 @@ def read_results(
     exposure = tally.exposure.mean(curve.times, curve.values, prices)
     activity = trading.activity(marks.equity[marks.times <= traded_to], exposure, orders, start, traded_to)
     is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
-    debts = caveats.debt_caveats(marks, book.currency, has_margin=is_financed)
+    debts = caveats.debt_caveats(marks, days, book.currency, has_margin=is_financed)
     fall = deepest_drawdown(curve.times, curve.values)
     summary = Summary(
         **_ended(book, watch, prices, (start, end), orders, votes, facts, (*debts, *trading.slippage.caveats())),
@@ -212,8 +213,9 @@ def _ended(
         "log_sha256": facts.get("log_sha256", ""),
         "start_equity": float(book.cash),
         "decided_by": caveats.decided_by(book, questions),
-        "caveats": (
+        "caveats": by_importance(
             *first_caveats,
+            *caveats.of_columns(facts.get("doubted_columns", ())).values(),
             *caveats.of_trading(book, watch, orders, questions, span),
             *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
             *assumptions.caveats(book, facts.get("unused", {})),

@@ -33,7 +33,7 @@ from quorum.replay.cassette.sweep_verdicts import SharedAnswers
 from quorum.replay.process_pool import DIED, Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.replay.warm_up import Past
-from quorum.reports.measures.caveats import of_fallback, of_web_search
+from quorum.reports.measures.caveats import of_columns, of_fallback, of_web_search
 from quorum.reports.measures.curves import buy_and_hold, total_return
 from quorum.reports.measures.equity_marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
@@ -280,7 +280,10 @@ class SharedData:
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
             unfunded=tuple(watch.unfunded(book, end)),
-            unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book) | of_web_search(book),
+            unmodeled=of_columns(run.doubted_columns())
+            | unmodeled(book, watch, prices, self._noted)
+            | of_fallback(book)
+            | of_web_search(book),
             days=tuple(days.counted.tolist()),
             utc_days=() if np.array_equal(utc_days, days.counted) else tuple(utc_days.tolist()),
             returns=tuple(days.returns(times, equity).tolist()),

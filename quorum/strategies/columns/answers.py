@@ -14,7 +14,7 @@ from quorum.strategies.columns.names import FLAGS, FRACTIONS, LEVELS, POSITIONS,
 from quorum.strategies.columns.rows import Table
 
 Answer = dict[str, Floats]
-"""Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS` and a `size`. NaN stands for no statement."""
+"""Weights by symbol. Or `position` or all `FLAGS`, with any `LEVELS`, `trail_price` and `size`. NaN states nothing."""
 MAX_LATER_LABELS = 31
 """Resampling labels the last period by its end, and may fill in the days until then. No frame yields more."""
 
@@ -78,7 +78,7 @@ def _own_terms(given: Answer) -> Answer:
         raise ColumnsError("its `size` must be a part of a full position, 0 to 1; for units, set risk.order_quantity")
     if "stoploss" in given and (given["stoploss"] > 0).any():
         raise ColumnsError("its `stoploss` must be a negative fraction, as in freqtrade; for a price, write `stop`")
-    terms = {name: given[name] for name in (*LEVELS, "size") if name in given}
+    terms = {name: given[name] for name in (*LEVELS, "trail_price", "size") if name in given}
     for name, (level, factor) in FRACTIONS.items():
         if name in given and level in terms:
             raise ColumnsError(f"it returned `{name}` beside another column for its {level}; keep one")
@@ -88,6 +88,8 @@ def _own_terms(given: Answer) -> Answer:
         if "stop_pct" not in terms or "trail_pct" in terms:
             raise ColumnsError("its `sl_trail` says whether `sl_stop` trails; return these two, or only `trail_pct`")
         terms["trail_pct"] = np.where(given["sl_trail"] > 0, terms["stop_pct"], np.nan)
+    if "trail_price" in terms and "stop_pct" in terms:
+        raise ColumnsError("it returned `trail_price` beside a stop in percent; give the first stop as a price, `stop`")
     return terms
 
 
@@ -122,6 +124,12 @@ def weights_of(returned: Any, table: Table, shown: Sequence[str]) -> Answer:
     default = np.where(np.isnan([*given.values()]).all(axis=0), np.nan, 0.0)
     filled = {name: np.where(np.isnan(values), default, values) for name, values in given.items()}
     return {name: _aligned(filled.get(name, default), times, table) for name in table.symbols}
+
+
+def looks_like_signals(weights: Answer) -> bool:
+    """Return whether all weights are -1, 0 or 1, and do more than pick one instrument to buy."""
+    values = np.nan_to_num([*weights.values()])
+    return bool(np.isin(values, (-1, 0, 1)).all() and ((values < 0).any() or (values.sum(axis=0) > 1).any()))
 
 
 def _numbers(column: Any, name: str) -> Floats:

@@ -12,7 +12,7 @@ VECTORBT = "entries", "exits", "short_entries", "short_exits"
 LEVELS = "stop", "take_profit", "stop_pct", "take_profit_pct", "trail_pct"
 FRACTIONS = {"sl_stop": ("stop_pct", 100), "tp_stop": ("take_profit_pct", 100), "stoploss": ("stop_pct", -100)}
 """The levels of vectorbt and freqtrade, each with ours and the factor that leads to it."""
-TERMS = *LEVELS, *FRACTIONS, "sl_trail", "size"
+TERMS = *LEVELS, *FRACTIONS, "trail_price", "sl_trail", "size"
 SIMILAR = 0.86
 """`exit_lng` is more similar than this to `exit_long`, and `top` is less similar to `stop`."""
 _LOOK_ALIKES = (
@@ -26,7 +26,11 @@ _LOOK_ALIKES = (
         ("take_profit", "take_profit_pct", "tp_stop"),
         "`take_profit` for a price, `take_profit_pct` for percent or `tp_stop` for a fraction",
     ),
-    ("(trail|trailing|tsl)_stop.*", ("stop", "trail_pct", "sl_trail"), "`trail_pct` for percent or `stop` for a price"),
+    (
+        "(trail|trailing|tsl)_stop.*",
+        ("stop", "trail_pct", "trail_price", "sl_trail"),
+        "`trail_pct` for percent or `trail_price` for a price",
+    ),
 )
 """Common names whose unit is unclear, the columns that they may have helped to compute, and what to write."""
 

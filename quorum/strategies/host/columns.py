@@ -28,11 +28,11 @@ from quorum.connectors.files.trust import trusted_copy
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.targets import Target
-from quorum.strategies.columns.answers import Answer, ColumnsError, carried, signal_of, weights_of
+from quorum.strategies.columns.answers import Answer, ColumnsError, carried, looks_like_signals, signal_of, weights_of
 from quorum.strategies.columns.definition import FEWEST_CUTS, ColumnsDefinition
 from quorum.strategies.columns.frames import Frames, library_of
 from quorum.strategies.columns.look_ahead import Truncations
-from quorum.strategies.columns.names import FLAGS
+from quorum.strategies.columns.names import FLAGS, LEVELS
 from quorum.strategies.columns.rows import Rows, Table
 from quorum.strategies.host.errors import AnswerError, as_book_error, locate
 from quorum.strategies.host.inputs import Inputs, SavedInputs
@@ -71,6 +71,8 @@ class Columns:
         self._given |= {"fitted": fitted} if "fitted" in self.definition.required else {}
         self.foreseen: dict[int, Foreseen] = {}
         """By instrument, or for `ALL`."""
+        self.doubted: set[str] = set()
+        """What may not do what its author expects: `weights`, or a level that has changed in vain during a trade."""
 
     def foresee(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> None:
         """Answer all the data that is to come. Raises AnswerError at look-ahead, or whatever the function raises."""
@@ -87,6 +89,8 @@ class Columns:
                     counts = [(n, rows.times(n).searchsorted(table.times, "right")) for n in shown]
                     row_at = {time: row for row, time in enumerate(table.times.tolist())}
                     self.foreseen[k] = Foreseen(table, _standing(answer), rows, row_at, counts)
+                    if is_wide and looks_like_signals(answer):
+                        self.doubted.add("weights")
         except ColumnsError as error:
             raise AnswerError(f"{self.file}, on the bars{name}: {error}") from error.__cause__
         except (Exception, SystemExit) as error:
@@ -181,17 +185,36 @@ class SignalRule(Rule):
     def _wanted(self, bar: Bar, last: float, *_inputs: object) -> Want | float | None:
         answer, _, row = self._columns.answer(bar.instrument, int(bar.time))
         values = {name: x for name, column in answer.items() if not isnan(x := column.item(row))}
+        trail, standing = values.pop("trail_price", None), next((x.want for x in self.memory.standing), Want(FLAT))
         if "position" in answer:
             position = values.pop("position", None)
         elif self._has_used_close:
             return None
         else:
-            position = _after_flags(last, *(bool(values.pop(name, 0)) for name in FLAGS))
+            flags = {name: bool(values.pop(name, 0)) for name in FLAGS}
+            position = _after_flags(last, *flags.values())
             if position and "size" in answer:
                 position *= values.pop("size", 0.0)
             if self.memory.ending.why in ENDS_OF_A_TRADE:
                 self.memory.locked = 0  # unlike a position that stands, each flag is a new signal
+            if position is None:
+                if values and not any(flags.values()):
+                    self._note_unused(values, standing, is_trailing="trail_price" in answer)
+                return _tightened(standing, trail) if trail is not None and standing.position else None
+        if position and "trail_price" in answer:
+            return _tightened(Want(position, **values), trail, standing.stop if position * last > 0 else None)
         return Want(position, **values) if position and values else position
+
+    def _note_unused(self, values: dict[str, float], entry: Want, *, is_trailing: bool) -> None:
+        """Note the levels of a row that differ from those of the open trade, which keeps its own."""
+        changed = {name for name in LEVELS if name in values and values[name] != getattr(entry, name)}
+        self._columns.doubted |= changed - {"stop"} if is_trailing else changed
+
+
+def _tightened(want: Want, *stops: float | None) -> Want:
+    """Return a position with the nearest of its own stop and these."""
+    prices = sorted(x for x in (want.stop, *stops) if x is not None)
+    return want._replace(stop=prices[-1 if want.position > 0 else 0]) if prices else want
 
 
 def _after_flags(last: float, *flags: bool) -> float | None:

@@ -1,0 +1,35 @@
+"""Keeps the caveats that nearly every run on stocks has from burying the others. Each is known by a phrase in it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+NO_CARRY = "positions earned and paid no dividends or interest"
+FREE_SHORTS = "short positions paid nothing for borrowing"
+OFF_SIZE = "larger or smaller than intended"
+SMALL_LOAN = "paid no interest on this small loan"
+_IN_SHORT = {
+    NO_CARRY: "no dividends",
+    FREE_SHORTS: "no fee for borrowing",
+    OFF_SIZE: "entries off their size",
+    SMALL_LOAN: "a small free loan",
+}
+"""From the most important to the least."""
+
+
+def _rank(caveat: str) -> int:
+    return next((n for n, phrase in enumerate(_IN_SHORT, 1) if phrase in caveat), 0)
+
+
+def by_importance(*caveats: str) -> tuple[str, ...]:
+    """Return caveats with the routine ones last. The others keep their order."""
+    return tuple(sorted(caveats, key=_rank))
+
+
+def digest(caveats: Iterable[str]) -> str:
+    """Return a line for each caveat, but only one for all routine ones."""
+    distinct = dict.fromkeys(caveats)
+    lines = [each for each in distinct if not _rank(each)]
+    if names := [name for phrase, name in _IN_SHORT.items() if any(phrase in each for each in distinct)]:
+        lines.append(f"Routine: {', '.join(names)}; the result's `caveats` has the details.")
+    return "\n".join(lines)

@@ -94,7 +94,8 @@ def test_the_archive_is_recognized_by_its_contents(monkeypatch: pytest.MonkeyPat
 
 
 @pytest.mark.parametrize(
-    ("archive", "expected"), [("s3://evil/x", "only if you name it"), ("gone", "not found"), ("a.csv", "has changed")]
+    ("archive", "expected"),
+    [("s3://evil/x", "only if you name it"), ("no-such-archive", "not found"), ("a.csv", "has changed")],
 )
 def test_a_forged_archive_is_neither_contacted_nor_quoted(archive: str, expected: str) -> None:
     Path("a.csv").write_text("secret\n")

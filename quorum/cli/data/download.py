@@ -13,7 +13,6 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.data.definitions import Define, print_definitions, stated_values
 from quorum.cli.printing import interruptible, print_table, tell
-from quorum.schemas.base import NS_PER_MIN, base_of
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.time_span import parse_time
 
@@ -93,6 +92,7 @@ def download(
     from quorum.archive.backfill.progress import BackfillRequest
     from quorum.archive.importers.settings import check_instrument, parse_interval
     from quorum.archive.instruments.evidence import Evidence
+    from quorum.schemas.base import NS_PER_MIN
 
     now_ns = time.time_ns()
     since_ns, until_ns = parse_time(since), parse_time(until)
@@ -161,6 +161,7 @@ def _download_published(
     from quorum.connectors.sources.news import Subject
     from quorum.connectors.store.opening import open_store
     from quorum.display.console import fetch_progress
+    from quorum.schemas.base import base_of
 
     store = open_store(into)
     with interruptible(f"finished periods are in {into}; repeat the command to resume"):
@@ -186,6 +187,7 @@ def _download_published(
 def _instrument_of(symbol: str, store: Store) -> str:
     """Return the one instrument of an archive that has this ticker."""
     from quorum.archive.instruments.catalog import read_catalog
+    from quorum.schemas.base import base_of
 
     found = [each for each in read_catalog(store).definitions if base_of(each) == symbol]
     if len(found) != 1:

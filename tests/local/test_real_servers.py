@@ -2,21 +2,14 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 from pathlib import Path
 
 import pytest
 
 from benchmarks.local_servers import SERVERS, ask, serving
+from tests.local.programs import require
 
 pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
-
-
-def require(program: str) -> None:
-    if shutil.which(program) is None:
-        stop = pytest.fail if os.environ.get("QUORUM_REQUIRE_MODEL_SERVERS") == "1" else pytest.skip
-        stop(f"no model server: `{program}` is not on the PATH")
 
 
 @pytest.mark.parametrize("program", SERVERS)

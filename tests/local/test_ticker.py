@@ -14,7 +14,9 @@ from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum
 from tests.cli.tickers import NEW, sources
 from tests.connectors.sources.services import Article
-from tests.local.test_real_servers import require
+from tests.local.programs import require
+
+pytest.importorskip("gguf", reason="`make local-model` builds an environment for the real model")
 
 
 def test_two_days_are_asked_once_and_audited(weights: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -38,6 +38,7 @@ def book(name: str, instrument: str, keys: tuple[str, ...] = ("BTC",)) -> Book:
 
 ALPHA, BETA = book("alpha", "BTC/USD@x"), book("beta", "ETH/USD@x", ())
 
+WITHOUT_LIMITS = msgspec.json.encode(REAL_BOOK | {"risk": {}, "strategy": {"mode": "advisory"}}).decode()
 PAID = settings_of(msgspec.structs.replace(ALPHA, venue=VenueSettings(taker_bps=-1e9)))
 """No book file could contain this, but anyone who can write to `control` needs no file."""
 
@@ -133,7 +134,7 @@ def test_a_change_request_starts_a_new_book_but_not_a_retired_one() -> None:
         (change("alpha", "{]"), "no book can run with them"),
         (change("alpha", '{"name":"alpha"}'), "no book can run with them"),
         (change("alpha", settings_of(BETA)), "are those of beta, not of alpha"),
-        (change("real", msgspec.json.encode(REAL_BOOK | {"risk": {}}).decode()), "must state risk.order_pct"),
+        (change("real", WITHOUT_LIMITS), "must state risk.order_pct"),
         (change("alpha", PAID), "neither 0 nor between 0.000001 and 1,000, at `venue.taker_bps`"),
     ],
     ids=lambda invalid: invalid if isinstance(invalid, str) else "",

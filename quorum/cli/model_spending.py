@@ -59,9 +59,9 @@ def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool
     with redirect_stdout(sys.stderr):
         print_estimate(book, found)
     usd = sum(each.likely_usd for each in found)
-    for span in ("hour", "day", "run"):
-        if (cap := getattr(book.budget, f"per_{span}_usd")) is not None and cap < usd:
-            tell(f"warning: budget.per_{span}_usd will likely leave questions unanswered; raise it, or replay less")
+    for period in ("hour", "day", "run"):
+        if (cap := getattr(book.budget, f"per_{period}_usd")) is not None and cap < usd:
+            tell(f"warning: budget.per_{period}_usd will likely leave questions unanswered; raise it, or replay less")
     likely = f"about ${ceil(100 * usd) / 100:,.2f}"
     confirm(f"Ask {questions:,} questions for {likely}?", f"spending {likely}", yes=yes)
 

@@ -18,6 +18,7 @@ from quorum.replay.settings import Progress, Settings
 from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
+from quorum.schemas.events.market import SeriesPublished
 from quorum.storage.rundir import new_run
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -53,7 +54,8 @@ def rehearse(
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
-        if any(each.name in strategy.desk.derived(Chart).figures for each in source.series()):
+        figures = strategy.desk.derived(Chart).figures
+        if any(isinstance(each, SeriesPublished) and each.name in figures for each in source.series()):
             raise BookError("questions with fundamentals cannot be rehearsed; omit --engine, or run `quorum live`")
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
         replayed = settings.replayed()

@@ -183,7 +183,7 @@ def test_weights_that_look_like_signals_are_noted(a: float, b: float, doubted: b
 
 def test_one_warning_puts_routine_caveats_last(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    bars = pa.table({"date": np.busday_offset("2024-01-04", np.arange(60)), "close": [100.0] + [104.0] * 59})
+    bars = pa.table({"date": np.busday_offset("2024-01-04", np.arange(60), "forward"), "close": [100.0] + [104.0] * 59})
     rule = columns(lambda close: {"entries": close == 100, "stop": close - 10}, frame="numpy")
     with pytest.warns(CaveatWarning) as caught:
         run = replay(bars=bars, rule=rule)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import compress
 
 import numpy as np
@@ -103,7 +103,7 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
     )
 
 
-def conclusions(standings: Sequence[Standing], may_remember: Container[str]) -> Iterator[str]:
+def conclusions(standings: Sequence[Standing], may_remember: Collection[str]) -> Iterator[str]:
     """Yield who leads, whether that lead is real, and who has shown what."""
     first, findings = standings[0], {each.finding for each in standings if not each.is_baseline}
     rivals = f"but on these data it may rank as low as {first.ranks[1]} of {len(standings)}"

@@ -26,7 +26,10 @@ def services(monkeypatch: pytest.MonkeyPatch) -> Iterator[Services]:
 
 
 def following(source: str) -> Any:
-    instruments = [{"id": "NVDA/USD@yahoo", "name": "Nvidia"}, {"id": "SPY/USD@yahoo", "traded": False}]
+    instruments: list[dict[str, Any]] = [
+        {"id": "NVDA/USD@yahoo", "name": "Nvidia"},
+        {"id": "SPY/USD@yahoo", "traded": False},
+    ]
     book = make_book(instruments, currency="USD", follow=[source], text={"max_age_s": 86_400})
     (named,) = implied_feeds(book, {}).items()
     return Listener(open_feed(*named))

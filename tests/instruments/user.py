@@ -64,8 +64,9 @@ class User:
         return load_book(self.book)
 
     def replay(self, *settings: str) -> dict[str, Any]:
-        """Return the run's summary, with its `fills`. A position is a fifth of equity."""
-        run, settings = self.folder / "run", ("risk.order_pct=20", "venue.max_volume_pct=10", *settings)
+        """Return the run's summary, with its `fills`. By default, a position is a fifth of equity."""
+        by_name = {each.partition("=")[0]: each for each in ("risk.order_pct=20", "venue.max_volume_pct=10", *settings)}
+        run, settings = self.folder / "run", tuple(by_name.values())
         _succeeding("replay", self.book, "--out", run, "--force", "--no-report", *(f"--set={x}" for x in settings))
         fills = list(csv.DictReader((run / "trades.csv").read_text().splitlines()))
         return dict(orjson.loads((run / "summary.json").read_bytes()), fills=fills)

@@ -161,7 +161,14 @@ def test_rejects_texts_that_could_control_a_terminal_or_break_a_log_line() -> No
 def test_rejects_a_word_outside_the_fields_list(path: str) -> None:
     for value in ("", "perhaps", 1):
         assert_refused(path, value)
-    is_optional = path in ("OutcomeMeasured.timeframe", "OutcomeMeasured.regime", "TermsPart.rule", "AlertRaised.kind")
+    is_optional = path in (
+        "OutcomeMeasured.timeframe",
+        "OutcomeMeasured.regime",
+        "TermsPart.rule",
+        "AlertRaised.kind",
+        "OrderRequested.auction",
+        "Leg.at",
+    )
     (assert_accepted if is_optional else assert_refused)(path, None)
 
 

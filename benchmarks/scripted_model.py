@@ -25,6 +25,8 @@ class Scripted(ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), _Handler)
         self.requests: list[Json] = []
         self.tokens: list[int] = []
+        self.thinking_tokens = 0
+        """Billed on top of a reply's limit."""
         self.before_reply: Callable[[], object] = lambda: None
         self.answer, self.status, self.reports_usage, self.ending = VOTE, 200, True, "stop"
         self.settings = {
@@ -50,7 +52,10 @@ class _Handler(BaseHTTPRequestHandler):
         server, sent = self.server, self.rfile.read(int(self.headers["Content-Length"]))
         server.requests.append(request := orjson.loads(sent))
         limit = max(request.get(name) or 0 for name in ("max_tokens", "max_completion_tokens")) or 1_000_000
-        usage = {"prompt_tokens": len(sent) // 4, "completion_tokens": limit * request.get("n", 1)}
+        usage = {
+            "prompt_tokens": len(sent) // 4,
+            "completion_tokens": limit * request.get("n", 1) + server.thinking_tokens,
+        }
         server.tokens.append(sum(usage.values()))
         server.before_reply()
         last, message = request["messages"][-1], Json(role="assistant", content=server.answer)

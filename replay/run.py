@@ -22,7 +22,7 @@ import pyarrow as pa
 from quorum.archive.reader.archive import Archive, open_archive
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
-from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
+from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, of_other_servers, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, RepeatedVerdicts, check_voters
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
@@ -81,6 +81,7 @@ class Run:
             found += undocumented(self.book)
         found += caveats.of_web_search(self.book).values()
         found += caveats.of_text_keys(self.book, self._source)
+        found += of_other_servers(self.book, self._asked) if self._asked else ()
         return [*found, *self._overruled, *caveats.of_intervals(self.book)]
 
     def stop(self) -> None:
@@ -123,7 +124,16 @@ class Run:
             from quorum.replay.cassette.find_questions import Span, record_span, unanswered  # noqa: PLC0415 - imports clients
 
             span = Span(self.settings.archive, self.settings.start_ns, self.settings.end_ns)
-            self._asked = record_span(book, span, cassette, self._recorded, on_progress, on_asked, self._stopped)
+            self._asked = record_span(
+                book,
+                span,
+                cassette,
+                self._recorded,
+                on_progress,
+                on_asked,
+                self._stopped,
+                confirmed_usd=self.settings.confirmed_usd,
+            )
             self.unanswered = tuple(unanswered(self._asked))
             self._source = self._opened()
 

@@ -59,6 +59,8 @@ class Settings(Sources, frozen=True, kw_only=True):
     log: LogMode = "full"
     repeats_verdicts: bool = False
     """Whether `verdicts` is the folder of the replay of which this is a what-if."""
+    confirmed_usd: Decimal | None = None
+    """The most that the user has agreed to pay for missing answers. With None, only the book's budget limits it."""
 
     def replayed(self) -> Replayed:
         """Return the description of the inputs that is stored in the run's folder."""

@@ -8,7 +8,7 @@ worst case. A call counts toward the UTC hour and day in which it began.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
 from itertools import product
@@ -27,6 +27,7 @@ ALL = ""
 """Used instead of a model's name for all models together."""
 PAST_WINDOWS = 2
 """Number of past hours, and of past days, that are retained so that open calls can still be settled."""
+OVER_CONFIRMED = "the next call could exceed the confirmed maximum"
 Span = Literal["call", "hour", "day", "run"]
 
 
@@ -51,6 +52,9 @@ class Budget(Protocol):
 
     def settle(self, hold: Hold, actual_usd: Decimal) -> None:
         """Replace the reserved cost of a call by its actual cost."""
+
+    def overruns(self, parameters_sha256: str) -> Sequence[ModelCallEnded]:
+        """Return the logged calls with these parameters that have cost more than was reserved."""
 
 
 class CapAlert(NamedTuple):
@@ -138,6 +142,19 @@ class CappedBudget:
         self._number = 0
         self._logged_calls: dict[str, Hold | None] = {}
         self._spent: dict[str, Decimal] = {}
+        self._ceiling = Decimal("Infinity")
+        self._parameters: dict[str, str] = {}
+        """Digest of the parameters of each logged call that is still open."""
+        self._overruns: dict[str, list[ModelCallEnded]] = {}
+
+    def confirm(self, most_usd: Decimal) -> None:
+        """Allow at most this much more spending, even if the caps leave room."""
+        self._ceiling = self.spent() + most_usd
+
+    def overruns(self, parameters_sha256: str) -> Sequence[ModelCallEnded]:
+        """Return the calls with these parameters that `apply` has seen cost more than was reserved."""
+        with self._lock:
+            return tuple(self._overruns.get(parameters_sha256, ()))
 
     def reserve(self, model: str, worst_usd: Decimal, at: int) -> Hold:
         """Reserve the worst-case cost of a call that begins at `at`. Raises OverBudgetError, which names the cap."""
@@ -148,6 +165,8 @@ class CappedBudget:
                     alerts = list(account.alerts(at, refused=True))
                     break
             else:
+                if worst_usd and sum(self._spent.values(), worst_usd) > self._ceiling:
+                    raise OverBudgetError(OVER_CONFIRMED)
                 return self._add_hold(model, worst_usd, at, in_run=True)
         self._send_alerts(alerts)
         raise OverBudgetError(reason)
@@ -169,6 +188,7 @@ class CappedBudget:
             alerts: list[CapAlert] = []
             if isinstance(event, ModelCallStarted):
                 if event.id not in self._logged_calls:
+                    self._parameters[event.id] = event.parameters_sha256
                     self._logged_calls[event.id] = self._add_hold(
                         event.model, event.worst_cost_usd, event.observed_at, in_run=in_run
                     )
@@ -179,6 +199,9 @@ class CappedBudget:
             elif (open_hold := self._logged_calls[event.cause]) is not None:
                 self._logged_calls[event.cause] = None
                 alerts = self._settle(open_hold, event.cost_usd)
+                parameters = self._parameters.pop(event.cause)
+                if event.cost_usd > open_hold.worst_usd:
+                    self._overruns.setdefault(parameters, []).append(event)
         self._send_alerts(alerts)
 
     def spent(self, model: str = ALL) -> Decimal:

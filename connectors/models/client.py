@@ -250,6 +250,11 @@ class ModelClient:
     ) -> ModelCallStarted:
         """Return the event that precedes a call whose reply may have `limit` tokens."""
         at, price = self._clock(), self._batch_price if in_batch else self._price
+        tokens, surcharge = max(limit, self._room.most_billed), self._surcharge_usd.get(at // NS_PER_DAY, NOTHING)
+        for call in self._budget.overruns(self.parameters):  # what earlier processes have learned
+            tokens = max(tokens, call.reply_tokens)
+            if call.observed_at // NS_PER_DAY == at // NS_PER_DAY:
+                surcharge = max(surcharge, call.cost_usd - self._price.cost(call.prompt_tokens, call.reply_tokens))
         return ModelCallStarted(
             **self._envelope(request, f"{request.id}/call/{attempt}/{at}", request.origin[0], at),
             place=request.origin[1],
@@ -259,8 +264,7 @@ class ModelClient:
             prompt_sha256=request.prompt_sha256,
             parameters_sha256=self.parameters,
             sent_sha256=sent_sha256(sent),
-            worst_cost_usd=worst_cost(price, sent_bytes(sent), max(limit, self._room.most_billed))
-            + self._surcharge_usd.get(at // NS_PER_DAY, NOTHING),
+            worst_cost_usd=worst_cost(price, sent_bytes(sent), tokens) + surcharge,
         )
 
     def from_batch(

@@ -70,6 +70,11 @@ def refusal(
     )
 
 
+def is_about_account(detail: str) -> bool:
+    """Return whether the detail of a `refusal` blames the key or the credit, so that no question can succeed."""
+    return detail.startswith((_STATUSES[401][2], _STATUSES[402][2])) or f", {_NO_CREDIT})" in detail
+
+
 def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = None, secret: str = "") -> CallError:
     """Return the CallError for the body of an error, in any of the shapes that servers give it.
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import redirect_stdout
+from decimal import Decimal
 from math import ceil
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -32,21 +33,23 @@ def require_callable(book: Book) -> None:
     close_clients(own_book_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0).values())
 
 
-def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool) -> None:
+def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool) -> Decimal | None:
     """Show on standard error what the answers that a cassette lacks will cost, and ask before any is paid for.
 
+    Returns the confirmed maximum in USD, or None if there is nothing to pay.
     Raises QuorumError if a key is missing, or if the book follows news and the period has none. Exits if declined.
     """
     from quorum.archive.reader.archive import open_archive
     from quorum.replay.cassette.find_questions import Span, estimate
     from quorum.replay.progress import replay_progress
+    from quorum.reports.measures.caveats import of_cutoffs
 
     span = Span(sources.archive, sources.start_ns, sources.end_ns)
     archive = open_archive(span.archive, book, span.start_ns, span.end_ns)
     with interruptible(), replay_progress() as on_progress:
         found = estimate(book, span, cassette, on_progress, archive)
     if not (questions := sum(each.questions for each in found)):
-        return
+        return None
     if book.follow and next(archive.texts(), None) is None:
         raise ArchiveError(
             f"{span.archive}: has no news in this period; choose another, or ask without news: --set follow=[]"
@@ -55,15 +58,26 @@ def confirm_recording(book: Book, sources: Sources, cassette: Path, *, yes: bool
     # Not the estimate's own figure: a free model's answer may lead to a question to one that costs money.
     if all(map(_is_free, (book.models[name] for name in book.asked))):
         tell(f"asking {questions:,} questions, which cost nothing; the answers are kept in {cassette}")
-        return
+        _warn_of_lacks(book, found)
+        return None
     with redirect_stdout(sys.stderr):
         print_estimate(book, found)
     usd = sum(each.likely_usd for each in found)
     for period in ("hour", "day", "run"):
         if (cap := getattr(book.budget, f"per_{period}_usd")) is not None and cap < usd:
             tell(f"warning: budget.per_{period}_usd will likely leave questions unanswered; raise it, or replay less")
-    likely = f"about ${ceil(100 * usd) / 100:,.2f}"
-    confirm(f"Ask {questions:,} questions for {likely}?", f"spending {likely}", yes=yes)
+    tell(*(f"warning: {each}" for each in of_cutoffs(book, book.asked, archive.span[0])))
+    most = Decimal(ceil(100 * sum(each.worst_retried_usd for each in found))) / 100
+    price = f"about ${ceil(100 * usd) / 100:,.2f} (at most ${most:,.2f})"
+    confirm(f"Ask {questions:,} questions for {price}?", f"spending {price}", yes=yes)
+    return most
+
+
+def _warn_of_lacks(book: Book, found: list[Estimate]) -> None:
+    from quorum.reports.measures.answer_coverage import lacks_in_words
+
+    for each in found:
+        tell(*(f"warning: {lack}" for lack in lacks_in_words(book, each.model, each.lacking, each.questions)))
 
 
 def _is_free(model: ModelSettings) -> bool:
@@ -91,6 +105,7 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
         say("Until some of a model's answers are recorded, the length of its replies and thinking is a guess.")
     if book.analysts.screen:
         say(f"Questions that depend on missing answers of the screen, {book.analysts.screen}, are not included.")
+    _warn_of_lacks(book, found)
 
 
 def _print_parts(found: list[Estimate]) -> None:

@@ -36,6 +36,8 @@ class RunMark(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, for
 
     run: str
     ended: bool = False
+    servers: dict[str, str] = {}
+    """Digest of the address at which each model is asked, by its name. The address itself may be private."""
 
 
 class _Line(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -126,12 +128,12 @@ def _sum(before: str, payload: bytes) -> str:
 class CassetteWriter:
     """Appends to a cassette. Only one process may do so at a time, because its budget cannot see what others spend."""
 
-    def __init__(self, root: Path, run: str) -> None:
+    def __init__(self, root: Path, run: str, servers: dict[str, str] | None = None) -> None:
         """Lock the folder, creating it if necessary. Entries belong to recording `run`; the first one creates a file.
 
         Raises ArchiveError if another process is recording into the cassette, or if it cannot be written.
         """
-        self.root, self._run = root, run
+        self.root, self._run, self._servers = root, run, servers or {}
         self._writing = threading.Lock()
         self._file: BinaryIO | None = None
         self._before = ""
@@ -187,7 +189,7 @@ class CassetteWriter:
         path = self.root / f"{last + 1:08d}{SUFFIX}"
         with FileAccess(path, "written"):
             self._file = path.open("xb", buffering=0)
-        self._write("mark", msgspec.json.encode(RunMark(run=self._run)))
+        self._write("mark", msgspec.json.encode(RunMark(run=self._run, servers=self._servers)))
 
     def _write(self, name: str, payload: bytes) -> None:
         if self._failed or self._file is None:

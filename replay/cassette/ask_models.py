@@ -8,7 +8,8 @@ A server that answers one request at a time lets the others time out in its queu
 adds one for each answer that has not had to wait, and halves their number when a call fails on the way. A
 question counts as over budget only if the budget refuses it while no other call to its model is under way.
 
-While a provider wants no calls, its questions wait in the queue, where their deadlines do not run.
+While a provider wants no calls, its questions wait in the queue, where their deadlines do not run. While a model
+has only failed, those to the others wait too: their answers might be paid for nothing.
 
 An agent's questions are asked in order of time, so that no process of it runs beside one that knows its future.
 """
@@ -33,12 +34,14 @@ from msgspec.structs import replace
 from quorum.connectors.models import ModelClient, close_clients, own_book_clients
 from quorum.connectors.models.agent.session import Replies
 from quorum.connectors.models.agent.tools import Lookup
-from quorum.connectors.models.budget import CappedBudget
+from quorum.connectors.models.budget import OVER_CONFIRMED, CappedBudget
+from quorum.connectors.models.http_errors import is_about_account
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Answer, Failure
+from quorum.display.output import dollars
 from quorum.replay.cassette.batches import Batches
-from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of, with_costs
+from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of, servers_of, with_costs
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
 from quorum.reports.measures.answer_coverage import in_words
@@ -82,9 +85,15 @@ log = getLogger("quorum.recording")
 class ModelQueue:
     """Questions to one model, in order of time. Thread-safe."""
 
-    def __init__(self, settings: ModelSettings, pause_s: Callable[[], float] = lambda: 0.0) -> None:
+    def __init__(
+        self,
+        settings: ModelSettings,
+        pause_s: Callable[[], float] = lambda: 0.0,
+        is_any_down: Callable[[], bool] = lambda: False,
+    ) -> None:
         """Start empty, with one call at a time. `pause_s` returns for how long the provider still wants no calls."""
         self._pause_s, self._paused_since = pause_s, inf
+        self._is_any_down, self._has_answered = is_any_down, False
         self.left: deque[VerdictRequested] = deque()
         self.max_concurrent = settings.concurrent_calls
         self.allowed = 1
@@ -117,7 +126,14 @@ class ModelQueue:
             self._next_at += self._interval_s
         return None if at > now and stopping.wait(at - now) else request
 
+    @property
+    def is_down(self) -> bool:
+        """Whether the model has failed without ever answering, and has questions left."""
+        return bool(self.failures and self.left) and not self._has_answered
+
     def _must_wait(self) -> bool:
+        if not self.is_down and self._is_any_down():
+            return True
         is_later = self._is_agent and self.left[0].observed_at != self._asked_at
         return self._pause_s() > 0 or len(self._is_crowded) >= (1 if is_later else self.allowed)
 
@@ -134,7 +150,7 @@ class ModelQueue:
                     self.refusal = verdict.detail
                 return not was_crowded
             if is_answer(verdict):
-                self._paused_since = inf
+                self._paused_since, self._has_answered = inf, True
                 self.failures = self.failures + 1 if isinstance(verdict, VerdictFailed) else 0
                 self._speed_up(verdict.latency_ms, (request.deadline_at - request.observed_at) / NS_PER_MS)
                 return True
@@ -192,6 +208,12 @@ class FailingModelError(QuorumError):
     exit_code = 1
 
 
+class OverConfirmedError(QuorumError):
+    """The remaining questions could cost more than the user has confirmed. Recorded answers are kept."""
+
+    exit_code = 1
+
+
 def recorded_run(book: Book, archive: object, start_ns: int | None, end_ns: int | None) -> str:
     """Return the id of a book's recording over a time span. If interrupted, it resumes with the rest of its budget."""
     return sha256(repr((book.name, str(archive), start_ns, end_ns)).encode()).hexdigest()[:32]
@@ -209,9 +231,12 @@ class Recording:
         self.budget = CappedBudget(book.budget)
         self._worst: dict[str, Decimal] = {}
         self._costs_lock, self._replies = threading.Lock(), Replies()
-        self._queues = {name: ModelQueue(book.models[name], partial(self._pause_s, name)) for name in self._parameters}
+        self._queues = {
+            name: ModelQueue(book.models[name], partial(self._pause_s, name), self._is_any_down)
+            for name in self._parameters
+        }
         """Their pace and their counts of failures last as long as the recording."""
-        self._cassette = CassetteWriter(root, run)
+        self._cassette = CassetteWriter(root, run, servers_of(book))
         try:
             self.asked = Asked(RecordedVerdicts())
             self._read(root, run)
@@ -227,6 +252,9 @@ class Recording:
 
     def _pause_s(self, model: str) -> float:
         return getattr(self._voters.get(model), "pause_s", 0.0)  # only voters with a provider have one
+
+    def _is_any_down(self) -> bool:
+        return any(queue.is_down for queue in self._queues.values())
 
     def _read(self, root: Path, run: str) -> None:
         """Read the recorded verdicts and the spending, both of this recording, if it has not ended, and of others."""
@@ -275,12 +303,17 @@ class Recording:
         """Ask all models in parallel, each within its limits, until every question is answered or exceeds the budget.
 
         Once `stopping` is set, calls in progress are completed and no new ones are made. Raises QuorumError if a model
-        keeps failing or the cassette cannot be written. Recorded answers are kept.
+        keeps failing, the confirmed maximum is reached, or the cassette cannot be written. Recorded answers are kept.
         """
         left = self._ask_in_batches(list(requests), show, stopping)
         while left and not stopping.is_set():
             refused = self._ask_once(left, show, stopping)
             left = refused if len(refused) < len(left) else []  # calls to other models may have held the budget
+            if refused and not left and any(OVER_CONFIRMED in each.detail for each in self.asked.failed.values()):
+                raise OverConfirmedError(
+                    f"{OVER_CONFIRMED}, so the recording has stopped after {dollars(self.paid())}; all answers are"
+                    " kept: run the command again to see the price of the rest"
+                )
 
     def _ask_in_batches(
         self, requests: list[VerdictRequested], show: Callable[[Reached], None], stopping: threading.Event
@@ -352,8 +385,7 @@ class Recording:
                 if queue.ended(request, verdict):
                     results.put((request, verdict))
                 queue.check_pause(request.model)
-                if queue.failures >= MAX_FAILURES:
-                    _give_up(verdict)
+                _check_failures(verdict, queue.failures)
         except Exception as error:  # noqa: BLE001 - the calling thread raises it
             stopping.set()
             results.put(error)
@@ -433,9 +465,16 @@ class Recording:
                 costs[event.model] = costs.get(event.model, NOTHING) + change
 
 
-def _give_up(verdict: Verdict) -> None:
-    """Raise FailingModelError if the verdict is the model's own failure."""
-    if isinstance(verdict, VerdictFailed) and verdict.reason != "over_budget":
+def _check_failures(verdict: Verdict, in_a_row: int) -> None:
+    """Raise FailingModelError if the verdict is the model's own failure, and asking on would not help."""
+    if not in_a_row or not isinstance(verdict, VerdictFailed) or verdict.reason == "over_budget":
+        return
+    if verdict.reason == "unavailable" and is_about_account(verdict.detail):
+        raise FailingModelError(
+            f"model {verdict.model!r}: {verdict.detail}, so the recording has stopped; all answers are kept: check the"
+            " key and its account, and run the command again"
+        )
+    if in_a_row >= MAX_FAILURES:
         remedy = _REMEDIES.get(verdict.reason, "try it with `quorum models test`")
         raise FailingModelError(
             f"model {verdict.model!r} failed {MAX_FAILURES} times in a row, so the recording has stopped"

@@ -12,6 +12,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
+from math import ceil
 from pathlib import Path
 from typing import NamedTuple
 
@@ -33,6 +34,7 @@ from quorum.replay.cassette.gateway import Asked, NotRecordedError, ReplayGatewa
 from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict
 from quorum.replay.settings import Progress, Reached
 from quorum.replay.warm_up import Past
+from quorum.reports.measures.answer_coverage import lack_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, REASON_CHARS, SECOND_ROUND, OpinionPart, VerdictRequested
@@ -154,16 +156,20 @@ def record_span(
     run: str = "",
     ends: bool = True,
     opened: Archive | None = None,
+    confirmed_usd: Decimal | None = None,
 ) -> Asked:
     """Ask all questions that `recorded` and the cassette leave unanswered in a replay, and record the answers there.
 
     Recordings with the same `run` share one `per_run_usd`, until one that `ends` the run has all its answers.
+    A call that could take this one's spending above `confirmed_usd` raises OverConfirmedError instead.
 
     Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or a
     key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
     """
     known = Known.archived(book, *span[:3]) if book.has_tools else None
     with Recording(book, cassette, run or recorded_run(book, *span[:3]), known.lookup if known else None) as recording:
+        if confirmed_usd is not None:
+            recording.budget.confirm(confirmed_usd)
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
         while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask, known, opened):
             opened = None  # asking may take a day, in which the files of a lake are merged
@@ -204,6 +210,8 @@ class Estimate(msgspec.Struct, frozen=True, kw_only=True):
     likely_usd: Decimal
     parts: dict[str, tuple[int, Decimal]] = {}
     """Likely prompt tokens and their cost, by part of the question."""
+    lacking: dict[str, int] = {}
+    """Questions by what they lack; see `answer_coverage.lack_of`."""
 
 
 def estimate(
@@ -242,19 +250,24 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
     price, likely_calls = price_of(settings, in_batch=book.models[model].batch), min(calls, LIKELY_CALLS)
     measured = recorded.mean_tokens(model, "prompt_tokens") if calls > 1 else 0
     form = likely_tokens(msgspec.json.encode(ANSWER_SCHEMA).decode())
-    sizes, likely, parts = [], [], Counter[str]()
+    sizes, likely, parts, lacking = [], [], Counter[str](), Counter[str]()
     for one in left:
         tokens = tokens_by_part(one) + Counter({"form of the answer": form})
         sizes.append(sent_bytes(render(one)) + added)
         likely.append(measured or likely_calls * tokens.total())
         parts.update(tokens)
+        if lack := lack_of(book, one):
+            lacking[lack] += 1
     reply = recorded.mean_tokens(model, "reply_tokens") or likely_calls * likely_reply_tokens(settings)
-    worst = calls * sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
+    billed_tokens, billed_usd = recorded.most_billed(model)  # some services bill beyond the limit or the listed price
+    longest = max(settings.most_reply_tokens, ceil(billed_tokens / calls))
+    worst = sum((max(calls * worst_cost(price, size, longest), billed_usd) for size in sizes), NOTHING)
     return Estimate(
         model=model,
         questions=len(sizes),
         prompt_tokens=calls * sum(map(worst_tokens, sizes)),
-        reply_tokens=calls * len(sizes) * settings.most_reply_tokens,
+        reply_tokens=calls * len(sizes) * longest,
+        lacking=dict(lacking),
         worst_usd=worst,
         worst_retried_usd=2 * worst,
         parts={name: (count, count * price.cost(1, 0)) for name, count in parts.items()},

@@ -8,20 +8,21 @@ are never called here: `replay.cassette.ask_models` asks them beforehand.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
+from hashlib import sha256
 from pathlib import Path
 
 from msgspec.structs import replace
 
 from quorum.connectors.voters import Answer, Failure, Voter
-from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, verdicts_of
-from quorum.reports.measures.answer_coverage import Coverage
+from quorum.replay.cassette.recorded import Key, RecordedVerdicts, Verdict, is_answer
+from quorum.reports.measures.answer_coverage import Coverage, lack_of
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.verdicts import NOTHING, FailReason, VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.storage.cassette import read_cassette
+from quorum.storage.cassette import RunMark, read_entries
 
 
 class NotRecordedError(QuorumError):
@@ -44,6 +45,8 @@ class Asked:
         self.cost_usd: dict[str, Decimal] = {}
         self.coverage: dict[str, Coverage] = {}
         """How each model has answered all questions of the recorded span, including those asked earlier."""
+        self.servers: set[tuple[str, str, str]] = set()
+        """Model, parameters and server of the answers that `load_asked` has read."""
 
 
 class ReplayGateway:
@@ -87,6 +90,8 @@ class ReplayGateway:
         model = request.model
         count, parameters = self._coverage[model], self._parameters.get(model, "")
         count.requests += 1  # even if this raises, because an audit goes on with the run's own verdict
+        if parameters and (lack := lack_of(self._book, request)):
+            count.lacking[lack] = count.lacking.get(lack, 0) + 1
         if found := self._recorded.find(request, parameters) or self._asked.recorded.find(request, parameters):
             verdict = as_answer_to(found, request)
             if request.id in self._asked.requests:
@@ -253,4 +258,29 @@ def verdict_id(request: str, model: str) -> str:
 
 def load_asked(cassette: Path) -> Asked:
     """Read a cassette, which may not exist yet. Raises ArchiveError with the position of any damage."""
-    return Asked(RecordedVerdicts(verdicts_of(read_cassette(cassette))))
+    asked, servers = Asked(RecordedVerdicts()), dict[str, str]()
+    for place, _, what in read_entries(cassette):
+        if isinstance(what, RunMark) and not what.ended:
+            servers = what.servers
+        elif isinstance(what, VerdictGiven | VerdictFailed) and is_answer(what):
+            asked.recorded.add(place, what)
+            if what.model in servers:
+                asked.servers.add((what.model, what.parameters_sha256, servers[what.model]))
+    return asked
+
+
+def servers_of(book: Book) -> dict[str, str]:
+    """Return a digest of the address of each hosted model that the book asks."""
+    hosted = (name for name in book.asked if book.models[name].is_hosted)
+    return {name: sha256(book.models[name].endpoint.rstrip("/").encode()).hexdigest()[:16] for name in hosted}
+
+
+def of_other_servers(book: Book, asked: Asked) -> Iterator[str]:
+    """Yield a notice for each model with recorded answers from another address than the book's."""
+    parameters = parameters_of(book)
+    for name, server in servers_of(book).items():
+        if any((model, digest) == (name, parameters[name]) and at != server for model, digest, at in asked.servers):
+            yield (
+                f"answers of {name!r} that were recorded at another endpoint are reused; if that was another model,"
+                " rename this one in the book."
+            )

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
 from pathlib import Path
 from typing import Literal, TypeAlias
 
@@ -23,7 +24,7 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, BookError, RefusedError
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.cassette import is_cassette, read_cassette
 from quorum.storage.rundir import BOOK, RunDir
 
@@ -113,14 +114,16 @@ class RecordedVerdicts:
 
     def mean_tokens(self, model: str, field: Literal["prompt_tokens", "reply_tokens"]) -> int:
         """Return the mean count in a model's recorded answers, or 0 if it is unknown."""
-        counts: list[int] = [
-            getattr(verdict, field)
-            for (name, _, _), verdicts in self._by_key.items()
-            if name == model
-            for verdict in verdicts
-            if verdict.reply_tokens
-        ]
+        counts: list[int] = [getattr(verdict, field) for verdict in self._billed(model)]
         return sum(counts) // len(counts) if counts else 0
+
+    def most_billed(self, model: str) -> tuple[int, Decimal]:
+        """Return the most reply tokens and the highest cost in USD of a model's recorded answers, or zeros."""
+        billed = self._billed(model)
+        return max((x.reply_tokens for x in billed), default=0), max((x.cost_usd for x in billed), default=NOTHING)
+
+    def _billed(self, model: str) -> list[Verdict]:
+        return [x for (name, _, _), each in self._by_key.items() if name == model for x in each if x.reply_tokens]
 
     def add(self, place: str, verdict: Verdict) -> None:
         """Add a verdict. Raises ArchiveError, with its position, if it contradicts another or has no prompt digest."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import signal
+import time
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -122,6 +124,78 @@ def test_nothing_is_asked_about_a_period_without_news(model: Scripted) -> None:
     assert "replay.to is 2024-03-09" in refusal("replay", "nvda.yaml", "--from", "2024-04-01")
     assert "below the book's" in refusal("replay", "nvda.yaml", "--set", "replay.cassette=a/../../b")
     assert model.requests == []
+
+
+@pytest.mark.usefixtures("services")
+def test_spending_stops_at_the_confirmed_maximum_and_a_rerun_knows_the_price(model: Scripted) -> None:
+    succeed(*NEW, *voter(model, "openai:gpt-4o"))
+    model.thinking_tokens = 60_000  # $0.61 a call
+    replay = "replay", "nvda.yaml"
+    assert "at most $1.4" in quorum(*replay).err
+    stopped = quorum(*replay, "--yes")
+    assert (stopped.code, len(model.requests)) == (1, 2)
+    assert "confirmed maximum, so the recording has stopped after $1.2" in stopped.err
+    assert re.search(r"about \$1\.2\d \(at most \$2\.5\d\)", quorum(*replay).err)
+    assert "over budget" in succeed(*replay, "--yes", "--set", "budget.per_run_usd=1.5")
+    assert len(model.requests) == 2
+    succeed(*replay, "--yes")
+    assert len(model.requests) == 4
+
+
+@pytest.mark.usefixtures("services")
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ("role=Reporter", "1 of 4 questions to 'gpt-4o' show no news;"),
+        ("inputs=[news]", "1 of 4 questions to 'gpt-4o' show no news, so it votes on the last price alone"),
+        ("inputs=[fundamentals] --from 2024-02-20", "1 of 13 questions to 'gpt-4o' show no fundamentals"),
+        ("role=Reporter", "cut-off (gpt-4o: not stated)"),
+        ("cutoff=2024-03-05", "cut-off (gpt-4o: 2024-03-05)"),
+    ],
+)
+def test_a_doubt_is_stated_before_paying_and_in_the_result(model: Scripted, change: str, words: str) -> None:
+    succeed(*NEW, *voter(model, "openai:gpt-4o"))
+    replay = "replay", "nvda.yaml", "--no-report", *f"--set models.gpt-4o.{change}".split()
+    assert words in quorum(*replay).err
+    assert model.requests == []
+    assert words in succeed(*replay, "--yes")
+
+
+@pytest.mark.usefixtures("services")
+def test_a_chart_reader_that_only_sells_gets_that_caveat_alone(model: Scripted) -> None:
+    succeed(*NEW, *voter(model))
+    model.answer = model.answer.replace("BUY", "SELL")
+    said = succeed("replay", "nvda.yaml", "--set=models.free.cutoff=2024-03-01", "--set=models.free.inputs=[chart]")
+    assert "all 4 signals were SELL, but instruments.shortable is false" in said
+    assert not re.search("cut-off|show no", said)
+
+
+@pytest.mark.usefixtures("services")
+@pytest.mark.parametrize(("status", "calls"), [(401, 1), (402, 1), (403, 20)])
+def test_others_are_not_paid_while_a_model_only_fails(model: Scripted, status: int, calls: int) -> None:
+    with scripted() as failing:
+        failing.status, failing.before_reply = status, lambda: time.sleep(0.02)
+        model.before_reply = lambda: time.sleep(0.2)
+        succeed(*NEW, *voter(model, "openai:gpt-4o"), *voter(failing))
+        done = quorum("replay", "nvda.yaml", "--yes", "--from", "2024-02-01")
+    assert (done.code, len(failing.requests), f"HTTP {status}" in done.err) == (1, calls, True)
+    assert len(model.requests) <= 3  # of 25
+
+
+@pytest.mark.usefixtures("services")
+def test_answers_from_another_server_are_reused_with_a_notice(model: Scripted) -> None:
+    succeed(*NEW, *voter(model))
+    succeed("replay", "nvda.yaml")
+    assert "another endpoint" not in quorum("replay", "nvda.yaml").err
+    moved = quorum("replay", "nvda.yaml", "--set", "models.free.endpoint=http://127.0.0.1:1/v1")
+    assert (moved.code, "'free' that were recorded at another endpoint" in moved.err) == (0, True)
+
+
+@pytest.mark.usefixtures("services")
+def test_an_exchange_that_cannot_be_reached_is_given_up_soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(exchange_history, "connect", lambda name: unthrottled(name, {"rest": "http://127.0.0.1:1"}))
+    monkeypatch.setattr(exchange_history, "FIRST_WAIT_S", 0.001)
+    assert re.search("after 3 tries.*check your network", refusal(*NEW, "--model", "finance", "--ticker", "BTC"))
 
 
 @pytest.mark.usefixtures("services")

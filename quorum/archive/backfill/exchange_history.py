@@ -13,10 +13,11 @@ from collections.abc import AsyncIterator, Callable
 from decimal import Decimal
 from difflib import get_close_matches
 from functools import partial
+from logging import getLogger
 from typing import Any, Self, TypeAlias
 
 import aiohttp
-from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
+from tenacity import AsyncRetrying, RetryCallState, retry_if_exception
 
 from quorum.archive.instruments.definition import Facts, read
 from quorum.connectors.external_data import printable
@@ -47,9 +48,13 @@ Trade: TypeAlias = dict[str, Any]
 CALLS = 8
 """Maximum number of concurrent requests. ccxt enforces the exchange's own limits."""
 TRIES = 9
+UNREACHED_TRIES = 3
+"""Tries to reach an exchange that has not answered yet. The machine may be offline."""
+NOTED_WAIT_S = 5.0
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 60.0
 PAGE_ROWS = 1_000
 """Maximum number of trades per page on the exchanges whose `Traits` have a `history`."""
+log = getLogger("quorum.backfill")
 
 
 class RefusedError(VenueError):
@@ -229,7 +234,7 @@ class Venue:
 
         retrying = AsyncRetrying(
             retry=retry_if_exception(_may_pass),
-            stop=stop_after_attempt(TRIES),
+            stop=self._gives_up,
             before_sleep=lambda state: self._back_off(state.attempt_number),
             reraise=True,
         )
@@ -239,7 +244,13 @@ class Venue:
             tried, message = retrying.statistics["attempt_number"], printable(str(error).removeprefix(f"{self.name} "))
             times = f" after {tried} tries" if tried > 1 else ""
             kind = VenueError if _may_pass(error) else RefusedError
-            raise kind(f"{self.name}: {type(error).__name__}{times}: {message}") from None
+            hint = "; check your network connection" if _is_unreached(error) else ""
+            raise kind(f"{self.name}: {type(error).__name__}{times}: {message}{hint}") from None
+
+    def _gives_up(self, state: RetryCallState) -> bool:
+        error = state.outcome.exception() if state.outcome else None
+        is_offline = error is not None and _is_unreached(error) and not self._exchange.markets
+        return state.attempt_number >= (UNREACHED_TRIES if is_offline else TRIES)
 
     async def _wait(self) -> None:
         while (wait_s := self._not_before - time.monotonic()) > 0:  # noqa: ASYNC110 - another failure may extend it
@@ -249,7 +260,13 @@ class Venue:
         """Delay all requests: for as long as the exchange asks, or else with exponential backoff and jitter."""
         draw = random.random()  # noqa: S311 - jitter, not cryptography
         wait_s = backoff_s(tried, FIRST_WAIT_S, LONGEST_WAIT_S, asked_s=asked_wait_s(self._exchange), draw=draw)
+        if wait_s >= NOTED_WAIT_S and self._not_before <= time.monotonic():
+            log.warning("%s has failed a request; try %d of %d follows in %.0f s", self.name, tried + 1, TRIES, wait_s)
         self._not_before = max(self._not_before, time.monotonic() + wait_s)
+
+
+def _is_unreached(error: BaseException) -> bool:
+    return isinstance(error.__cause__, aiohttp.ClientConnectorError | TimeoutError)
 
 
 def _may_pass(error: BaseException) -> bool:

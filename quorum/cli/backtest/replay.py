@@ -96,7 +96,7 @@ def replay(
     if own and read.on_unrecorded == "ask":
         from quorum.cli.model_spending import confirm_recording
 
-        confirm_recording(read, settings, own, yes=yes)
+        settings = replace(settings, confirmed_usd=confirm_recording(read, settings, own, yes=yes))
     {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json)
 
 

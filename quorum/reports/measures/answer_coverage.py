@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 
 import msgspec
 
-from quorum.schemas.events.verdicts import NOTHING
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.parts import FigurePart, ValuePart
+from quorum.schemas.events.verdicts import NOTHING, PromptPart, TextPart, VerdictRequested
+from quorum.schemas.voter_inputs import input_of
 
 
 class Coverage(msgspec.Struct, kw_only=True):
@@ -27,6 +31,8 @@ class Coverage(msgspec.Struct, kw_only=True):
     """Detail of the first failure that has one."""
     versions: dict[str, int] = {}
     """Votes by the version of the model that the provider has reported."""
+    lacking: dict[str, int] = {}
+    """Requests by what they lacked; see `lack_of`."""
     calls: int = 0
     """Model calls made for this run. A question may take two calls, and one call may answer several equal questions."""
     cost_usd: Decimal = NOTHING
@@ -38,3 +44,34 @@ class Coverage(msgspec.Struct, kw_only=True):
 def in_words(reason: str, detail: str = "") -> str:
     """Describe a failure."""
     return f"{reason.replace('_', ' ')}{f': {detail}' if detail else ''}"
+
+
+def lack_of(book: Book, request: VerdictRequested) -> str:
+    """Return "inputs" if a model gets none of its inputs, "news" if none of the news that the book follows, or ""."""
+    model = book.models[request.model]
+    if model.takes_steps:  # it may look them up
+        return ""
+    if "chart" not in model.inputs and not any(map(_is_input, request.prompt)):
+        return "inputs"
+    wants_news = book.follow and model.reads_texts
+    return "news" if wants_news and not any(type(part) is TextPart for part in request.prompt) else ""
+
+
+def _is_input(part: PromptPart) -> bool:
+    return isinstance(part, TextPart | FigurePart) or (
+        isinstance(part, ValuePart) and part.value is not None and input_of(part.slot) is not None
+    )
+
+
+def lacks_in_words(book: Book, model: str, lacking: Mapping[str, int], questions: int) -> Iterator[str]:
+    """Yield a sentence for each result of `lack_of`, given its count among a model's questions."""
+    if count := lacking.get("inputs"):
+        yield (
+            f"{count:,} of {questions:,} questions to {model!r} show no {' or '.join(book.models[model].inputs)}, so it"
+            f" votes on the last price alone; add that data, or change models.{model}.inputs."
+        )
+    if count := lacking.get("news"):
+        yield (
+            f"{count:,} of {questions:,} questions to {model!r} show no news; check that the downloaded news covers"
+            " the period."
+        )

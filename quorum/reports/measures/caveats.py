@@ -16,7 +16,7 @@ from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
 from quorum.display import formats
 from quorum.reports.explain.describe import setting_of
-from quorum.reports.measures.answer_coverage import Coverage, in_words
+from quorum.reports.measures.answer_coverage import Coverage, in_words, lacks_in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks
 from quorum.reports.measures.routine import SMALL_LOAN
@@ -148,6 +148,21 @@ def _of_trained(book: Book, start: int) -> Iterator[str]:
                 f"The model {name!r} was trained on data until {formats.moment(weights.trained.data_until)} UTC, so"
                 " this run looks ahead and its result is too good; judge the model on later data."
             )
+
+
+def of_cutoffs(book: Book, asked: Iterable[str], start: int) -> Iterator[str]:
+    """Yield a caveat if language models among those `asked` may have been trained on days from `start` (ns) on."""
+    first_day, names = formats.moment(start)[:10], []
+    for name in sorted(book.models.keys() & asked):
+        model = book.models[name]
+        is_language_model = model.is_hosted or model.uses or model.kind == "local"
+        if is_language_model and (not model.cutoff or model.cutoff >= first_day):
+            names.append(f"{name}: {model.cutoff or 'not stated'}")
+    if names:
+        yield (
+            f"A model may remember the days up to its training cut-off ({', '.join(names)}), which looks like skill;"
+            " state models.NAME.cutoff and begin after it, or test it with `quorum arena --cutoff`."
+        )
 
 
 def of_web_search(book: Book) -> dict[str, str]:
@@ -418,11 +433,22 @@ def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> 
         return f"the rule never signaled a position that the book may take; check {setting} and {hint}"
     if questions is None:
         return "the strategy never proposed a position; replay with the full log to see the votes"
+    return _why_unfollowed(book, questions)
+
+
+def _why_unfollowed(book: Book, questions: QuestionRecord) -> str:
+    """Return why no vote led to a position."""
+    strategy = book.strategy
     buys, sells = (questions.consensus.get(action, 0) for action in ("BUY", "SELL"))
     if not buys and not sells:
         return _why_no_signal(book, questions)
-    if not buys and not any(instrument.shortable for instrument in book.instruments):
+    if not buys and not any(instrument.shortable for instrument in book.instruments if instrument.traded):
         return f"all {sells:,} signals were SELL, but instruments.shortable is false"
+    if strategy.rule == "none" or strategy.mode == "override":
+        return (
+            f"{buys:,} votes were BUY and {sells:,} SELL, but none led to an entry; check instruments.shortable, and"
+            " see `quorum why --at`"
+        )
     return (
         f"{buys + sells:,} votes were BUY or SELL, but the rule agreed with none before it expired;"
         " raise strategy.bias_ttl_min, or set strategy.rule to none"
@@ -493,7 +519,7 @@ def decided_by(book: Book, questions: QuestionRecord | None) -> str:
 def of_failures(
     book: Book, questions: QuestionRecord | None, models: Mapping[str, ModelRecord] | None, facts: Mapping[str, object]
 ) -> Iterator[str]:
-    """Yield a caveat for each model that failed, was late or changed, and one if the fallback decided for them."""
+    """Yield a caveat for each model that failed, was late, changed or lacked data, and one if the fallback decided."""
     covered = msgspec.convert(facts.get("coverage") or {}, dict[str, Coverage])
     counts, late = _counts(models, covered), {name: count for name, count in covered.items() if count.late}
     failing = {name: count for name, count in counts.items() if count.failed}
@@ -505,6 +531,8 @@ def of_failures(
     for name, count in late.items():
         yield f"The model {name!r} answered {count.late:,} of {count.requests:,} questions after their deadline."
     yield from of_versions(covered)
+    for name, count in covered.items():
+        yield from lacks_in_words(book, name, count.lacking, count.requests)
     fallback = book.consensus.fallback
     if questions is not None and questions.fallbacks:
         decided = sum(questions.consensus.values())

@@ -220,6 +220,7 @@ def _ended(
             *unmodeled(book, watch, prices, facts.get("unmodeled", {})).values(),
             *assumptions.caveats(book, facts.get("unused", {})),
             *caveats.of_failures(book, questions, models, facts),
+            *caveats.of_cutoffs(book, facts.get("coverage") or (), start),
             *caveats.of_held_texts(votes.texts if votes else None),
             *caveats.cold_start(book, start, facts),
             *caveats.of_lake(facts),

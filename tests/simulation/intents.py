@@ -5,7 +5,8 @@ slow one (the mean of n closes, then weights of 2 / (n + 1); valid after `ema_sl
 `bias_ttl_min`, and the table of modes combines the two. Averages that differ by less than rounding count as no signal.
 A call is answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new
 proposal must follow. An operator's `flat` answers it too, and so does a stop or another of the exits of a
-position on its side. Only instruments whose market data are all bars are checked.
+position on its side. A market entry that the venue cancels because the price has passed its stop or take-profit counts
+as stopped (docs/strategies.md). Only instruments whose market data are all bars are checked.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from quorum.schemas.events.decisions import (
     TradeProposed,
     TradeRejected,
 )
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.schemas.events.execution import PASSED, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.simulation.accounts import Violation
 from tests.simulation.pretrade import is_barred
@@ -121,7 +122,7 @@ class Intents:
             call.too_small_at = call.bars
 
     def _follow_order(self, event: Event, checker: Checker) -> None:
-        """Count an entry as an answer if it fills, and not if it ends unfilled."""
+        """Count an entry as an answer if it fills, or if it was a market order whose level has passed."""
         if not isinstance(event, OrderFilled | OrderCanceled | OrderExpired | OrderRejected):
             return
         order = checker.orders.get(event.order)
@@ -141,6 +142,8 @@ class Intents:
         if call.side == order.sign and not call.is_kept_flat:
             parts = (other for other in checker.orders.values() if other.first is order.first)
             call.answered = isinstance(event, OrderFilled) or (call.answered and any(part.fills for part in parts))
+            if isinstance(event, OrderCanceled) and event.reason == PASSED:
+                call.answered |= order.request.order_type == "market" and order.cancel_at is None
 
     def _on_bar(self, bar: BarClosed, call: Call, checker: Checker) -> None:
         self._average(bar.close, call)

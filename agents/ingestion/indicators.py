@@ -38,7 +38,7 @@ def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
         market.anchor_before, market.anchor = market.anchor if count else bar.close, bar.close
     if not count % desk.bars_per_day:
         market.rise_before, market.fall_before = swings(market, market.close_before)
-        market.swing_from = market.swing_high = market.swing_low = market.close_before or bar.open
+        market.swing_from = market.swing_high = market.swing_low = market.close_before or bar.close
     if bar.high > market.swing_high:  # noqa: PLR1730 - calling `max` takes several times as long, on every bar
         market.swing_high = bar.high
     if bar.low < market.swing_low:  # noqa: PLR1730

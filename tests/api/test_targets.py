@@ -112,7 +112,7 @@ def test_malformed_and_superseded_targets_cause_no_order(live: Live) -> None:
         (live.body(1, saw=1), 422, "saw"),
         (live.body(1, targets=[]), 422, "targets"),
         (live.body(1, targets=[{"instrument": COIN, "legs": [{"size": 1, "limit": -1}]}]), 422, "limit"),
-        (live.body(2, epoch=2), 409, "from -1 to 1"),
+        (live.body(11, epoch=2), 409, "from -10 to 10"),
         (live.body(1, epoch=2, targets=one_wrong), 409, "does not trade ETH"),
         (live.body(1, epoch=1), 409, "has taken over"),
         (live.body(1, epoch=2, bar_end=first["bar_end"] - 1), 409, "a newer answer"),

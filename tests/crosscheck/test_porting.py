@@ -11,6 +11,9 @@ import pytest
 import quorum
 from quorum import Want
 from quorum.schemas.errors import QuorumError
+
+pytest.importorskip("pandas", reason="run `make crosscheck`")  # or the module below is only half loaded
+
 from tests.crosscheck.test_signals import DAYS, ONE, UP, YAHOO, fills, pd, rebalanced, stock
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")

@@ -17,6 +17,9 @@ from quorum.streams.processing.feed_kinds import open_feed
 from tests.cli.commands import quorum
 from tests.connectors.sources.services import Article, Services
 from tests.contracts.feeds import Listener
+
+pytest.importorskip("yfinance", reason="run `make crosscheck`")  # or the module below is only half loaded
+
 from tests.crosscheck.test_stock_downloads import OPENS, serve_yahoo
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning:yfinance")  # its own use of pandas

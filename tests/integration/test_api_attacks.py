@@ -48,6 +48,7 @@ EVENTS = "/api/v1/events"
 WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     COMMANDS: ("operate", {"command": "resume", "reason": "attack", "wait_s": 0}),
     "/api/v1/books/{book}/what-if": ("replay", {"settings": {"risk.order_pct": 5}}),
+    "/api/v1/books/{book}/frictions": ("replay", {}),
     "/api/v1/predictions/analyze": ("replay", {"symbol": "BTC"}),
     "/api/v1/books/{book}/orders": ("propose", {"instrument": BTC, "target": "long", "reason": "attack"}),
     "/api/v1/books/{book}/orders/{order}": ("propose", {}),

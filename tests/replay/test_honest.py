@@ -55,7 +55,7 @@ def run_of(out: Path, **changes: Any) -> Path:
 @pytest.mark.parametrize(
     ("owner", "method", "calls"),
     [
-        (ReplayGateway, "answer", (1, 2, 3, 20, 93)),
+        (ReplayGateway, "answer", (1, 2, 3, 20, 96)),
         (SimulatedExchange, "submit", (1, 3)),
         (SimulatedExchange, "on_row", (1, 2, 9)),
         (SimulatedExchange, "absorb", (1, 30)),
@@ -70,7 +70,7 @@ def test_a_run_stopped_anywhere_passes_its_audit(
             run = Run(BOOK, Settings(archive=SESSION / "archive", out=tmp_path / "run", report=False))
             patched.setattr(owner, method, _calling_at(call, run.stop, getattr(owner, method)))
             summary = run.run(lambda _: None)
-        assert summary.interrupted == (call != 93)
+        assert summary.interrupted == (call != 96)
         assert audit(tmp_path / "run").journal_entries > 0
 
 

@@ -15,6 +15,7 @@ from typing import Annotated
 
 import msgspec
 from fastapi import APIRouter, FastAPI, HTTPException, Query
+from pydantic import BaseModel
 
 from quorum.api.route_helpers import Json, Served, held, needs, returns
 from quorum.api.served_books import Sources
@@ -31,6 +32,10 @@ MAX_RUNNING = 2
 MAX_KEPT = 8
 MAX_KEPT_BYTES = 2 << 30
 MAX_COMPARISONS = 8
+
+
+class NoOptions(BaseModel, extra="forbid"):
+    """The body of a request that takes none. A setting that is sent anyway is refused, not ignored."""
 
 
 class WhatIf(msgspec.Struct, frozen=True):
@@ -172,6 +177,6 @@ async def what_if(what_ifs: Replays, sources: Served, book: str, body: WhatIfReq
 
 
 @router.post("/books/{book}/frictions", dependencies=[needs("replay")], **returns(Frictions))
-async def frictions(what_ifs: Replays, sources: Served, book: str) -> Json:
+async def frictions(what_ifs: Replays, sources: Served, book: str, _: NoOptions | None = None) -> Json:
     """Return a run's return without frictions, and what each took or added. Calls no paid model. Needs `replay`."""
     return Json(await what_ifs.frictions(run_folder(sources, book)))

@@ -249,7 +249,9 @@ def test_training_after_test_days_warms_up_on_the_purged_days_alone(lab: Lab) ->
 def test_a_model_is_asked_the_questions_of_warm_windows_and_none_about_their_past(lab: Lab) -> None:
     with stub_model() as stub:
         asked = {"models": ["one"], "every_min": 30}
-        lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})
+        lab.write_book(
+            models={"one": model(stub)}, analysts=asked, consensus={"agree": 1}, strategy={"mode": "advisory"}
+        )
         start = DAY + 4 * NS_PER_DAY
         lab.summary(budget_usd=5, validation=DAILY, periods=[{"from": day(start)}])
     assert [row["warmed"] for row in lab.rows()].count(True) == 3

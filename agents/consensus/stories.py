@@ -20,7 +20,7 @@ MOST_SOURCES = 3
 def stories_of(desk: Desk, holding: Holding) -> tuple[list[TextPart], int]:
     """Return the most relevant stories, newest first, and the number of new texts that they leave out.
 
-    Old stories get only the places that new ones leave empty. A story is told by its first text, so that nobody can
+    Old stories get only the places that new ones leave empty. A story shows its first text, so that nobody can
     replace it by copying its headline.
     """
     prompt, most = desk.book.analysts.prompt, desk.book.text.max_texts

@@ -149,7 +149,7 @@ def is_disputed(desk: Desk, question: OpenQuestion, taken: list[Vote], again: Se
 
 
 def end_first_round(desk: Desk, question_id: str, again: Sequence[str]) -> Sequence[Result]:
-    """Give up on the silent models, and wait for new votes from the models `again`. Without any, count the votes."""
+    """Stop waiting for silent models, and await new votes from those in `again`. If it is empty, count the votes."""
     question = desk.voting.consensus.open[question_id]
     question.votes = {vote.model: None if vote.model in again else vote for vote in _all_votes(question, SILENT)}
     question.round = "second" if again else "only"

@@ -60,13 +60,14 @@ def _next(desk: Desk, holding: Holding, auction: Auction) -> Timing:
 
 def take_due(desk: Desk, holding: Holding) -> Statement | None:
     """Return the next scheduled target if its time has come. Otherwise ask for a clock tick at that time."""
-    for first in desk.scheduled.get(holding.lead.name, ())[:1]:
-        if first.timing and desk.now < first.timing.at - LEAD_NS:
-            desk.wake(first.timing.at - LEAD_NS, holding)
-        else:
-            _set(desk, holding, desk.scheduled[holding.lead.name][1:])
-            return first
-    return None
+    if not (scheduled := desk.scheduled.get(holding.lead.name)):
+        return None
+    first, *later = scheduled
+    if first.timing and desk.now < (due := first.timing.at - LEAD_NS):
+        desk.wake(due, holding)
+        return None
+    _set(desk, holding, later)
+    return first
 
 
 def drop_side(desk: Desk, holding: Holding, side: int) -> None:
@@ -114,7 +115,7 @@ def point_out_missed_close(desk: Desk, holding: Holding, order: OrderRequested) 
 
 def place_from(desk: Desk, holding: Holding) -> int:
     """Return from when an entry or an exit may be sent as an ordinary order; 0 if it may now."""
-    if timing := holding.goal.timing and timing_of(desk, holding):
+    if timing := timing_of(desk, holding):
         return timing.at
     opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0
     return opens_at if opens_at > desk.now and desk.book.execution.at != "same_close" else 0

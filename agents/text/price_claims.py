@@ -86,7 +86,7 @@ def _pattern(instrument: str, name: str) -> re.Pattern[str]:
 
 
 def _is_about_price(found: re.Match[str], *, is_company: bool) -> bool:
-    """Tell "Acme soars on earnings" from "Acme crashes the party", "Acme collapses" and "the Acme stock crash"."""
+    """Distinguish "Acme soars on earnings" from "Acme crashes the party", "Acme collapses" and "the Acme crash"."""
     if found["ending"] in ("", "e"):  # a noun, unless the subject is plural
         return bool(re.search(r"\b(?:shares|prices)\b", found["price"] or ""))
     if found["price"]:

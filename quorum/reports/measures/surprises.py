@@ -1,4 +1,4 @@
-"""Notices where a run did what it was told, but probably not what was meant: wrong units, and sizes that drifted."""
+"""Warns of likely mistakes in a run: settings in the wrong unit, and positions far from their intended size."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ from quorum.schemas.events.execution import OrderRejected, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.schemas.venue import Placement, Quote, Refusal
-from quorum.testkit.venue.dialects import Alpaca
+from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC, ETH

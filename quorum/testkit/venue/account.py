@@ -15,7 +15,7 @@ UNIT = Decimal("1e-8")
 MAINTENANCE = Decimal("0.004")
 """Share of a position's value that its margin must cover."""
 Status = Literal["open", "filled", "canceled", "expired", "rejected"]
-EntryKind = Literal["deposit", "trade", "fee", "pnl", "funding"]
+EntryKind = Literal["deposit", "trade", "fee", "pnl", "funding", "dividend"]
 
 
 @dataclass(slots=True, eq=False)
@@ -36,6 +36,10 @@ class Order:
     forgotten: bool = False
     sibling: Order | None = field(default=None, repr=False)
     """The other half of an OCO pair."""
+    is_for_the_day: bool = False
+    replaces: int | None = None
+    replaced_by: int | None = None
+    """Numbers of the orders before and after a split."""
 
     @property
     def left(self) -> Decimal:

@@ -1,4 +1,4 @@
-"""Bybit, OKX, Hyperliquid and Alpaca, each with one market.
+"""Bybit, OKX and Hyperliquid, each with one market.
 
 Answers have the fields that our adapters, our feeds and the venues' own SDKs need, and few others.
 """
@@ -9,15 +9,11 @@ from __future__ import annotations
 
 import hmac
 from base64 import b64encode
-from datetime import UTC, datetime
 from decimal import Decimal
 from functools import cached_property
 from typing import Any, ClassVar, get_args
-from uuid import UUID
 
-from msgspec.structs import replace
-
-from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.venue import Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import Order, Position
 from quorum.testkit.venue.engine import Why
@@ -31,21 +27,14 @@ SIZE = "1000"
 """Quantity that is shown at the bid and at the ask."""
 
 
-def _errors(invalid: ResponseError, **others: ResponseError) -> Any:
+def error_table(invalid: ResponseError, **others: ResponseError) -> Any:
+    """Return a dialect's `ERRORS`. Refusals that are not named get the answer `invalid`."""
     outages = {"error": 502, "maintenance": 503, "rate_limit": 429}
     return dict.fromkeys(get_args(Why), invalid) | {k: ResponseError(v, b"") for k, v in outages.items()} | others
 
 
-def _iso(at: int) -> str:
-    return datetime.fromtimestamp(at / NS_PER_S, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
-
-
-def _ms(iso: str) -> int:
-    return round(datetime.fromisoformat(iso).timestamp() * 1000)
-
-
 class OneMarket(Dialect):
-    """What the four have in common."""
+    """What the three have in common."""
 
     def symbols(self, market: Market) -> tuple[str, ...]:
         return (market.base,)
@@ -99,7 +88,7 @@ class OneMarket(Dialect):
     def submit(
         self, id: str, side: Any, size: str, limit: Any, trigger: Any, life: str, reduces: object, **more: Any
     ) -> Order:
-        lives: Row = {"ioc": "ioc", "opg": "open", "cls": "close"}
+        lives: Row = {"ioc": "ioc"}
         lives |= dict.fromkeys(("postonly", "post_only", "alo"), "post_only")
         placement = Placement(
             id=id,
@@ -135,7 +124,7 @@ def _bybit(code: int) -> ResponseError:
 class Bybit(OneMarket):
     """A unified account with isolated margin."""
 
-    ERRORS: ClassVar = _errors(
+    ERRORS: ClassVar = error_table(
         _bybit(10001), duplicate=_bybit(110072), would_trigger=_bybit(110093), funds=_bybit(110007)
     ) | {"error": _bybit(170146), "rate_limit": _bybit(10006)}
 
@@ -271,7 +260,7 @@ def _okx(code: int) -> ResponseError:
 class Okx(OneMarket):
     """An account in net mode that takes any passphrase. A contract is one coin."""
 
-    ERRORS: ClassVar = _errors(
+    ERRORS: ClassVar = error_table(
         _okx(51000), duplicate=_okx(51016), would_trigger=_okx(51280), funds=_okx(51008), error=_okx(51149)
     ) | {"rate_limit": ResponseError(429, {"code": "50011"})}
     ALGO = 10**6
@@ -402,7 +391,7 @@ class Hyperliquid(OneMarket):
     """A main account with one API wallet, which may sign for either network. Nonces are not checked."""
 
     key, secret = "0x" + "aB" * 20, "0x" + "17" * 32
-    ERRORS: ClassVar = _errors(
+    ERRORS: ClassVar = error_table(
         _hyperliquid("Order has invalid size."),
         duplicate=_hyperliquid("Order has invalid size, or is a duplicate."),  # we know of no such answer
         would_trigger=_hyperliquid("Invalid TP/SL price."),
@@ -547,107 +536,3 @@ class Hyperliquid(OneMarket):
         row: Row = dict(coin=self.coin, tid=int(t.id), oid=int(t.venue_order), side="AB"[t.side == "buy"], px=t.price)
         token = self.token(t.fee_currency)
         return row | dict(sz=t.quantity, fee=t.fee, feeToken=token, crossed=not t.is_maker, time=t.at // NS_PER_MS)
-
-
-def _alpaca(code: int, text: str) -> ResponseError:
-    return ResponseError(code // 100_000, {"code": code, "message": text})
-
-
-class Alpaca(OneMarket):
-    """An account at a market that never closes. Its cash changes only by realized profit."""
-
-    ERRORS: ClassVar = _errors(
-        _alpaca(42210000, "invalid"),
-        duplicate=_alpaca(40010001, "client_order_id must be unique"),
-        would_trigger=_alpaca(42210000, "stop price must be less than current price"),
-        funds=_alpaca(40310000, "insufficient buying power"),
-        wash=_alpaca(40310000, "potential wash trade detected. use complex orders"),
-    )
-
-    def authenticate(self, request: Request) -> None:
-        if [request.headers.get(f"apca-api-{name}") for name in ("key-id", "secret-key")] != [self.key, self.secret]:
-            raise _alpaca(40110000, "request is not authorized")
-
-    def routes(self) -> dict[str, Route]:
-        return {
-            "GET /v2/clock": ("public", lambda _: dict(timestamp=_iso(self.engine.now()))),
-            "GET /v2/assets/*": ("public", self.asset),
-            f"GET /v2/stocks/{self.m.base}/trades/latest": ("public", lambda _: dict(trade=dict(p=self.quote.bid))),
-            "GET /v2/stocks/quotes/latest": ("public", self.quotes),
-            "GET /v2/stocks/bars": ("public", self.bars),
-            "GET /v2/account": ("account", self.account),
-            "GET /v2/positions": ("account", self.positions),
-            "POST /v2/orders": ("place", self.place),
-            "DELETE /v2/orders/*": ("cancel", self.cancel),
-            "GET /v2/orders": ("orders", lambda _: list(map(self.row, self.engine.open_orders()))),
-            "GET /v2/orders/*": ("orders", self.lookup),
-            "GET /v2/orders:by_client_order_id": ("orders", lambda p: self.row(self.engine.find(p["client_order_id"]))),
-            "GET /v2/account/activities/FILL": ("trades", self.fills),
-        }
-
-    def quotes(self, _: Row) -> Row:
-        prices: Row = dict(t=_iso(self.engine.now()), bp=float(self.quote.bid), ap=float(self.quote.ask))
-        return dict(quotes={self.m.base: prices | dict.fromkeys(("bs", "as"), int(SIZE))})
-
-    def bars(self, p: Row) -> Row:
-        found: Any = self.candles(p["timeframe"].lower().rstrip("inouray"), str(_ms(p["start"])), p["limit"])
-        rows = [dict(zip("ohlcv", map(float, c[1:6]), strict=True), t=_iso(int(c[0]) * NS_PER_MS)) for c in found]
-        return dict(bars={self.m.base: rows[::-1]} if rows else {}, next_page_token=None)
-
-    def asset(self, p: Row) -> Row:
-        if self.m.base != p["*"]:
-            raise _alpaca(40410000, f"asset not found for {p['*']}")
-        return {"symbol": self.m.base, "class": "us_equity", "tradable": True}
-
-    def account(self, _: Row) -> Row:
-        flags: Row = dict.fromkeys(("account_blocked", "trading_blocked", "trade_suspended_by_user"), False)
-        names: Row = dict(account_number="PA4711", id="904837e3-3b76-47ec-b432-046db621571b")
-        return flags | names | dict(status="ACTIVE", currency="USD", cash=self.engine.account.balances["USD"])
-
-    def positions(self, _: Row) -> list[Row]:
-        held, cost = self.position.quantity, self.position.cost
-        row: Row = dict(symbol=self.m.base, asset_id=UUID(int=0), asset_class="us_equity", exchange="ARCA", qty=held)
-        return (
-            [row | dict(cost_basis=cost, avg_entry_price=cost / held, side="long" if held > 0 else "short")]
-            if held
-            else []
-        )
-
-    def place(self, p: Row) -> Row:
-        self.market(p["symbol"])
-        p["client_order_id"] = p.get("client_order_id") or str(UUID(int=len(self.engine.orders), version=4))
-        prices = p.get("limit_price"), p.get("stop_price")
-        id, closes = p["client_order_id"], p.get("position_intent") == f"{p['side']}_to_close"
-        is_oto = p.get("order_class") == "oto"
-        stop = dict(stop_id=f"leg-{id}", stop_price=D(p["stop_loss"]["stop_price"])) if is_oto else {}
-        self.engine.markets[self.m.instrument] = replace(self.m, locks_position=True, is_one_sided=True)
-        return self.row(self.submit(id, p["side"], p["qty"], *prices, p["time_in_force"], closes, **stop))
-
-    def lookup(self, p: Row) -> Row:
-        row = self.row(self.engine.order(UUID(p["*"]).int))
-        leg = self.engine.find(f"leg-{row['client_order_id']}") if p.get("nested") else None
-        return row | dict(legs=leg and [self.row(leg)])
-
-    def cancel(self, p: Row) -> bytes:
-        if not self.faults.cancel(self.engine.order(UUID(p["*"]).int)):
-            raise _alpaca(42210000, 'order is already in "filled" state')
-        return b""
-
-    def row(self, o: Order | None) -> Row:
-        if o is None:
-            raise _alpaca(40410000, "order is not found.")
-        row: Row = dict(
-            id=UUID(int=o.number), client_order_id=o.placement.id, symbol=self.m.base, side=o.placement.side
-        )
-        row |= dict(created_at=_iso(o.at), submitted_at=_iso(o.at), updated_at=_iso(o.updated_at))
-        row |= dict(limit_price=o.placement.limit_price, stop_price=o.placement.trigger_price)
-        life = {"open": "opg", "close": "cls"}.get(o.placement.time_in_force, o.placement.time_in_force)
-        row |= dict(order_class="simple", time_in_force=life, extended_hours=False)
-        return row | dict(qty=o.placement.quantity, filled_qty=o.filled, status=o.status.replace("open", "new"))
-
-    def fills(self, p: Row) -> list[Row]:
-        return [
-            dict(id=t.id, order_id=UUID(int=int(t.venue_order)), symbol=self.m.base, side=t.side, qty=t.quantity)
-            | dict(price=t.price, type="fill", transaction_time=_iso(t.at))
-            for t in self.trades(_ms(p["after"]) + 1)
-        ]

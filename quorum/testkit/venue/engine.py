@@ -34,6 +34,10 @@ Why = Literal[
     "reduce_only",
     "wash",
     "cutoff",
+    "time_in_force",
+    "fraction",
+    "shares",
+    "short",
 ]
 TAPE_LENGTH = 100_000
 
@@ -114,9 +118,7 @@ class Engine:
         self.quotes[instrument] = Quote(instrument=instrument, bid=bid, ask=ask or bid)
         self._depth[instrument] = depth
         tape.append(Print(tape[-1].number + 1 if tape else 1, self.now(), bid, depth or market.lot_size * 100))
-        for order in list(self.resting.values()):
-            if order.placement.instrument == instrument and order.status == "open" and market.status == "trading":
-                self._match(order, is_maker=True)
+        self._match_resting(instrument, is_maker=True)
         limit = self.account.liquidation_price(market)
         if limit is not None and (bid - limit) * self.position(instrument) <= 0:
             self.liquidate(instrument)
@@ -125,6 +127,9 @@ class Engine:
         """Move the quote, fill up to `depth` of each of the auction's orders there, and cancel what is left of them."""
         self.cut_off = None
         self.set_price(instrument, price)
+        self._cross(instrument, auction, price, depth)
+
+    def _cross(self, instrument: str, auction: Auction, price: Decimal, depth: Decimal | None) -> None:
         for order in list(self.resting.values()):
             if (order.placement.instrument, order.placement.time_in_force) == (instrument, auction):
                 if self._crosses(order.placement):
@@ -368,6 +373,12 @@ class Engine:
         if self.fee_in != "quote" and market.kind == "spot" and placement.side == "buy":
             return market.base, (quantity * rate).quantize(UNIT)
         return market.quote, fee.quantize(UNIT)
+
+    def _match_resting(self, instrument: str, *, is_maker: bool) -> None:
+        market = self.markets[instrument]
+        for order in list(self.resting.values()):
+            if order.placement.instrument == instrument and order.status == "open" and market.status == "trading":
+                self._match(order, is_maker=is_maker)
 
     def _match(self, order: Order, *, is_maker: bool) -> None:
         placement = order.placement

@@ -17,10 +17,12 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Market
 from quorum.testkit.venue.account import UNIT
+from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.binance.futures import BinanceFutures
 from quorum.testkit.venue.binance.spot import BinanceSpot
+from quorum.testkit.venue.broker import Broker
 from quorum.testkit.venue.coinbase import Coinbase
-from quorum.testkit.venue.dialects import Alpaca, Bybit, Hyperliquid, Okx, OneMarket
+from quorum.testkit.venue.dialects import Bybit, Hyperliquid, Okx, OneMarket
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import DEFAULT_S, FAULTS, Call, Fault, Faults
 from quorum.testkit.venue.kraken import Kraken
@@ -103,7 +105,11 @@ class Simulation:
         for fault, rate in fault_rates.items():
             if fault not in FAULTS or not 0 <= rate <= 1:
                 raise VenueError(f"fault {fault}={rate}: give a rate from 0 to 1 for one of {', '.join(FAULTS)}")
-        self.engine = Engine(markets, balances, clock, fee_in=fee_in)
+        self.engine = (
+            Broker(markets, balances, clock, multiplier=2)
+            if wire is Alpaca
+            else Engine(markets, balances, clock, fee_in=fee_in)
+        )
         self.dialect = wire(self.engine, Faults(self.engine, fault_rates, seed))
         self.markets = dict(zip(prices, markets, strict=True))
         """By ccxt's symbol."""

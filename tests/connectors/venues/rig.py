@@ -194,8 +194,8 @@ class Rig:
         return report.status, report.filled
 
 
-def engine_of(market: Market, **more: Any) -> Engine:
-    engine = Engine([market], {market.quote: Decimal(1_000_000)}, Clock(), **more)
+def engine_of(market: Market, kind: type[Engine] = Engine, **more: Any) -> Engine:
+    engine = kind([market], {market.quote: Decimal(1_000_000)}, Clock(), **more)
     engine.set_price(market.instrument, PRICE, PRICE + 1)
     return engine
 

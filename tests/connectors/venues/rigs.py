@@ -18,10 +18,12 @@ from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
 from quorum.connectors.venues.ccxt_kraken import KrakenVenue
 from quorum.connectors.venues.ccxt_okx import OkxVenue
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
+from quorum.testkit.venue.alpaca import Alpaca
 from quorum.testkit.venue.binance.futures import BinanceFutures
 from quorum.testkit.venue.binance.spot import BinanceSpot
+from quorum.testkit.venue.broker import Broker
 from quorum.testkit.venue.coinbase import Coinbase
-from quorum.testkit.venue.dialects import Alpaca, Bybit, Hyperliquid, Okx
+from quorum.testkit.venue.dialects import Bybit, Hyperliquid, Okx
 from quorum.testkit.venue.kraken import Kraken
 from tests.connectors.venues.rig import (
     CFD,
@@ -54,7 +56,14 @@ RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "hyperliquid": partial(_hyperliquid, replace(PERPETUAL, instrument="BTC/USDC:USDC@test", **_USDC)),
     "hyperliquid-spot": partial(_hyperliquid, replace(SPOT, instrument="BTC/USDC@test", **_USDC)),
     "alpaca": partial(
-        ccxt_rig, "alpaca", AlpacaVenue, Alpaca, replace(STOCK, maker_bps=None, taker_bps=None), unique_ids="all"
+        ccxt_rig,
+        "alpaca",
+        AlpacaVenue,
+        Alpaca,
+        replace(STOCK, maker_bps=None, taker_bps=None),
+        kind=Broker,
+        multiplier=2,
+        unique_ids="all",
     ),
     "ib": partial(ib_rig, FUTURE),
     "metatrader": partial(metatrader_rig, CFD),

@@ -75,6 +75,7 @@ def stock(ticker: str, lot_size: Decimal = Decimal(1)) -> Market:
 
 
 def in_new_york(at: int) -> datetime:
+    """Return the date and time in New York of a time in ns."""
     return datetime.fromtimestamp(at // NS_PER_S, NEW_YORK)
 
 

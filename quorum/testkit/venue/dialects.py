@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hmac
 from base64 import b64encode
+from datetime import datetime
 from decimal import Decimal
 from functools import cached_property
 from typing import Any, ClassVar, get_args
@@ -269,7 +270,7 @@ class Okx(OneMarket):
     def authenticate(self, request: Request) -> None:
         key, at, signature = (request.headers[f"ok-access-{name}"] for name in ("key", "timestamp", "sign"))
         signed = self.sign(at, request.method, request.path, request.query and f"?{request.query}", request.body)
-        if abs(self.ms - _ms(at)) > 30_000:
+        if abs(self.ms - datetime.fromisoformat(at).timestamp() * 1000) > 30_000:
             raise ResponseError(401, dict(code="50102", msg="Timestamp request expired"))
         if (key, signature) != (self.key, b64encode(signed).decode()):
             raise ResponseError(401, dict(code="50113", msg="Invalid Sign"))

@@ -6,9 +6,11 @@ QuorumError
 ├── ArchiveError      an archive, file or folder cannot be read or written
 ├── StoreError        a bucket or folder of a lake cannot be reached, read or written
 ├── FeedError         a feeds.yaml is invalid, or a source fails temporarily
-│   └── UnreachableError  an exchange does not answer when a book starts
+│   └── UnreachableError  an exchange does not give a book its markets or history
+├── ProxyError        a variable such as HTTPS_PROXY is invalid
 ├── SecretError       a key is missing, or may not be sent where a file says
 ├── VenueError        an exchange cannot be reached, or does not answer a request
+│   └── OutageError   it is down or busy, so waiting may help
 ├── QueryError        a query cannot be run
 ├── DatabaseError     a PostgreSQL server cannot be reached
 ├── NotFoundError     a request names a book or an event that does not exist
@@ -71,9 +73,20 @@ class FeedError(QuorumError):
 
 
 class UnreachableError(FeedError):
-    """An exchange does not answer when a book starts. The message names it."""
+    """An exchange does not give a book its markets or history. The message names it."""
 
-    exit_code = 3
+    def __init__(self, message: str, feed: str, retry_after_s: float = 0.0) -> None:
+        """Create the error. `feed` is the name of the feed that has asked."""
+        super().__init__(message, retry_after_s)
+        self.feed = feed
+
+
+class DeniedError(UnreachableError):
+    """That is no outage: the exchange refuses the key, the country or the request."""
+
+
+class ProxyError(QuorumError):
+    """A variable such as HTTPS_PROXY is invalid. The message names it, never its value."""
 
 
 class SecretError(QuorumError):
@@ -88,12 +101,20 @@ class UnprotectedError(QuorumError):
     """An executor has ended, and may have left a position without its stop."""
 
 
-class ThrottledError(VenueError):
+class OutageError(VenueError):
+    """An exchange is down or busy, or the network is. The same request may work later."""
+
+
+class ThrottledError(OutageError):
     """An exchange has turned a request away because of its rate limit."""
 
 
 class UnreadableError(VenueError):
     """A venue has answered, and its adapter does not understand the answer. The message contains it."""
+
+
+class UnreadableOutageError(UnreadableError, OutageError):
+    """That answer is a web page or an unknown error code, as during maintenance."""
 
 
 class QueryError(QuorumError):

@@ -7,14 +7,15 @@ from collections.abc import Callable, Mapping
 from http.client import HTTPException
 from typing import Any, ParamSpec
 from urllib.error import HTTPError, URLError
-from urllib.request import HTTPRedirectHandler, Request, build_opener
+from urllib.request import HTTPRedirectHandler, ProxyHandler, Request, build_opener
 
 from quorum.connectors.keys import origin_of, secret_in
 from quorum.connectors.models import aws
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.provider import CallError
+from quorum.connectors.proxy import proxies_for, proxy_for, proxy_hint
 from quorum.connectors.retry_after import retry_delay_s
-from quorum.schemas.errors import QuorumError, SecretError
+from quorum.schemas.errors import ProxyError, QuorumError, SecretError
 
 TIMEOUT_S = 10.0
 """Limit on each read and write."""
@@ -65,13 +66,16 @@ def request(url: str, body: bytes | None = None, headers: Mapping[str, str] | No
     """POST JSON, or GET if there is no body. Raises DeliveryError unless the status is 2xx."""
     usual = {"Content-Type": "application/json", "User-Agent": "quorum"}  # some firewalls refuse urllib's own name
     try:
-        build_opener(_NoRedirect).open(Request(url, body, {**usual, **(headers or {})}), timeout=TIMEOUT_S).close()  # noqa: S310 - see `url_in`
+        opener = build_opener(_NoRedirect, ProxyHandler(proxies_for(url) if proxy_for(url) else {}))
+        opener.open(Request(url, body, {**usual, **(headers or {})}), timeout=TIMEOUT_S).close()  # noqa: S310 - see `url_in`
     except HTTPError as error:
         with error:
             wait_s = retry_delay_s(dict(error.headers.items()), time.time_ns())
         raise DeliveryError(f"the server answered with status {error.code}", wait_s) from None
     except (OSError, HTTPException) as error:
         raise _broken(error.reason if isinstance(error, URLError) else error) from None
+    except ProxyError as error:
+        raise DeliveryError(str(error)) from None
     except ValueError:
         raise DeliveryError("the address is not valid") from None
 
@@ -96,4 +100,5 @@ class SnsTopic:
 
 
 def _broken(error: object) -> DeliveryError:
-    return DeliveryError(f"the connection failed: {getattr(error, 'strerror', None) or type(error).__name__}")
+    hint = proxy_hint(error) if isinstance(error, OSError) else ""
+    return DeliveryError(f"the connection failed: {getattr(error, 'strerror', None) or type(error).__name__}{hint}")

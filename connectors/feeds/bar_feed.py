@@ -30,10 +30,12 @@ from quorum.connectors.feeds.ccxt_exchange import (
     traits_of,
     venue_time,
 )
+from quorum.connectors.feeds.corporate_actions import actions_of, local_date, restated
 from quorum.connectors.feeds.market_events import bar_of, converted
 from quorum.connectors.feeds.protocol import Newest, Sink
 from quorum.connectors.feeds.trade_feed import MAX_PAGES
 from quorum.connectors.feeds.watchdog import IN_FLIGHT_NS, LULL_NS, InstrumentWatch, try_request
+from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 
 BARS_PAGE = 500
@@ -50,6 +52,8 @@ UNCHANGED_SHARE, MAX_UNCHANGED_NS = 0.6, 2 * NS_PER_MIN
 """A candle that changed after its end must stay the same for this share of that delay, up to the maximum."""
 GAP_WAIT_NS, MAX_GAP_WAIT_NS = 25 * NS_PER_S, 5 * NS_PER_MIN
 """How long a final bar waits for an earlier one that replies omit, and how long if no reply reaches that far."""
+MAX_HOLD_NS = 7 * NS_PER_S
+"""How long quotes wait for missed bars whose requests fail. Stops need the quotes."""
 OVERDUE_NS = NS_PER_MIN
 REGULAR_BARS = 30
 """Number of bars in a row after which a gap is unusual again."""
@@ -104,6 +108,8 @@ class Bars:
         """Set when the stream has moved on without completing a bar."""
         self.has_caught_up = False
         """Whether the bars that had closed at the start have been requested."""
+        self._holding_since = 0
+        """When a quote first had to wait for that, in ns."""
 
     def resume(self, newest: Newest | None, backfill_ns: int) -> None:
         """Continue after the last published bar, unless the gap is too long to be repaired here."""
@@ -116,6 +122,13 @@ class Bars:
             self._sink.refuse(f"{self._key}: the gap since the last bar exceeds backfill_s and is not filled")
             return
         self._next_ms = newest.occurred_at // NS_PER_MS
+
+    def holds_quote(self) -> bool:
+        """Return whether a quote has to wait for missed bars. It shows that the venue is up, so they are requested."""
+        if not (self.has_caught_up or self._holding_since):
+            self._holding_since = self._sink.now()
+            self._wanted.set()
+        return not self.has_caught_up
 
     # The stream
 
@@ -150,7 +163,7 @@ class Bars:
 
     async def poll(self, beat_s: float = 0.0) -> None:
         """Request each bar from its end until it is final, forever. With `beat_s`, also ask after that much silence."""
-        began, stream = self._sink.now(), self._watch.bars
+        began, stream, failures = self._sink.now(), self._watch.bars, 0
         is_due = bool(self._next_ms) or not stream.is_subscribed
         while True:
             self._wanted.clear()
@@ -159,12 +172,19 @@ class Bars:
                 self._next_ms = self._next_ms or self._opening_ms(began)
                 has_worked = await try_request(self._venue, self._sink, self.repair, stream)
                 self._publish_final()
-            self.has_caught_up |= has_worked or self._sink.now() - began >= ASK_AT_S[2] * NS_PER_S
+            self.has_caught_up |= has_worked or 0 < self._holding_since <= self._sink.now() - MAX_HOLD_NS
+            failures = 0 if has_worked else failures + 1
             with suppress(TimeoutError):
-                async with asyncio.timeout(min(self._wait_s(), beat_s or inf) if self.has_caught_up else ASK_AT_S[0]):
+                async with asyncio.timeout(min(self._wait_s(), self._retry_s(failures), beat_s or inf)):
                     await self._wanted.wait()
             is_silent = 0 < beat_s * NS_PER_S / 2 <= self._sink.now() - stream.heard_at
             is_due = self._wanted.is_set() or is_silent or self._overdue_ns() >= 0 or not self.has_caught_up
+
+    def _retry_s(self, failures: int) -> float:
+        """Return the longest wait after this many failed requests in a row."""
+        if self._holding_since and not self.has_caught_up:
+            return ASK_AT_S[0]
+        return backoff_s(failures, ASK_AT_S[0], RETRY_S) if failures else inf
 
     def _opening_ms(self, at: int) -> int:
         """Return the earliest time at which a bar that is open at `at` can have opened."""
@@ -309,6 +329,8 @@ class JoinedBars(Bars):
         step, now = self._interval_ns // NS_PER_MS, self._sink.now()
         _, part_s = timeframe_within(self._venue, self._symbol, step // 1000)
         parts = await candles_between(self._venue, self._symbol, part_s, self._next_ms, now // NS_PER_MS)
+        if parts and self._interval_ns > NS_PER_DAY and self._venue.has.get("fetchActions"):
+            parts = await self._in_closing_shares(parts, part_s)
         bars, counts = joined_candles(parts, step), Counter(part[0] // step * step for part in parts)
         for bar in bars[:-1] if self._traits.gapless else ():
             if counts[bar[0]] * part_s * 1000 < step:
@@ -316,6 +338,15 @@ class JoinedBars(Bars):
                     return bars[: bars.index(bar) + 1]
                 self._sink.refuse(f"{self._key}: candles are missing in the bar from {_utc(bar[0])}")
         return bars
+
+    async def _in_closing_shares(self, parts: Sequence[Candle], part_s: int) -> list[Candle]:
+        """Restate the days before a split that falls inside their bar."""
+        listed = await self._venue.fetch_actions([self._symbol], local_date(parts[0][0] * NS_PER_MS))
+        actions, found = actions_of(listed, self._symbol, self._key), list[Candle]()
+        for part in parts:
+            end = self._end_of(self._opening_ms(part[0] * NS_PER_MS))
+            found += restated([part], [each for each in actions if each.occurred_at < end], part_s)
+        return found
 
 
 def _in_order(candles: Sequence[Candle]) -> list[Candle]:

@@ -25,6 +25,7 @@ from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import ALPACA_KEYS, bound_to, origin_of, require_bound, secret_in
 from quorum.connectors.lazy_ccxt import ccxt
+from quorum.connectors.proxy import proxy_hint, use_proxy
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import FeedError
@@ -157,6 +158,7 @@ def make_venue(
         except ccxt.NotSupported:
             raise FeedError(f"exchange {settings.exchange}: has no test network; remove `sandbox`") from None
     _direct(venue, settings, environment)
+    use_proxy(venue)
     check_responses(venue)
     mend_candles(venue)
     if markets is not None:
@@ -207,7 +209,7 @@ def _addresses(venue: Any, settings: object) -> Iterator[str]:  # noqa: ANN401
 
 
 def check_responses(venue: Any) -> None:  # noqa: ANN401
-    """Make ccxt reject successful responses that are not JSON, and remember how long refusals ask it to wait.
+    """Make ccxt reject successful responses that are not JSON, and remember a refusal's status and its wait.
 
     For some venues ccxt treats the former as empty. It keeps only the headers of the last response, which may belong
     to a concurrent request that succeeded.
@@ -216,6 +218,7 @@ def check_responses(venue: Any) -> None:  # noqa: ANN401
 
     def checked(status: int, reason: str, url: str, method: str, headers: dict[str, str], *rest: Any) -> str:  # noqa: ANN401
         if status >= FIRST_ERROR_STATUS:
+            venue.error_status = status
             venue.retry_at = max(venue.retry_at, time.monotonic() + retry_delay_s(headers, time.time_ns()))
         body: str = on_response(status, reason, url, method, headers, *rest)
         if status < FIRST_ERROR_STATUS:
@@ -315,7 +318,8 @@ async def together(jobs: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
 def as_feed_error(name: str, error: Exception, retry_after_s: float = 0.0) -> FeedError:
     """Return a FeedError with any error of a feed in one sentence."""
     kind = "" if isinstance(error, FeedError) else f"{type(error).__name__}: "
-    return FeedError(f"{name}: {kind}{' '.join(str(error).split())[:MAX_REASON_CHARS]}", retry_after_s)
+    reason = " ".join(str(error).split())[:MAX_REASON_CHARS]
+    return FeedError(f"{name}: {kind}{reason}{proxy_hint(error)}", retry_after_s)
 
 
 def asked_wait_s(venue: Any) -> float:  # noqa: ANN401

@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import suppress
 from decimal import Decimal
 from difflib import get_close_matches
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
+from quorum.connectors.ccxt_denials import is_denial
 from quorum.connectors.feeds.bar_feed import Bars, JoinedBars, last_close
 from quorum.connectors.feeds.ccxt_exchange import (
     LONGEST_LAG_NS,
@@ -25,6 +27,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
     candles_between,
     candles_per_page,
     interval_ns_of,
+    joined_candles,
     make_venue,
     next_update,
     rates_between,
@@ -35,6 +38,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
     venue_time,
     why_no_rates,
 )
+from quorum.connectors.feeds.corporate_actions import PAUSE_S, TRIES, ActionGate, actions_of, local_date, restated
 from quorum.connectors.feeds.market_events import Fields, bar_of, converted, quote_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
@@ -43,7 +47,8 @@ from quorum.connectors.feeds.watchdog import InstrumentWatch, StreamWatch, Watch
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.errors import FeedError, UnreachableError
+from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 
 FUNDING_POLL_S = 30.0
@@ -59,6 +64,15 @@ _PREPARED: dict[bytes, dict[str, Any]] = {}
 """Markets that `prepare` has loaded, by the feed's settings, until such a feed runs."""
 
 
+class Past(NamedTuple):
+    """What a venue has of an instrument's past."""
+
+    bars: list[BarClosed]
+    """Oldest first, in the shares after the `actions`."""
+    actions: list[ActionTaken] | None
+    """Those up to the last bar, or up to a split since. None if unknown, and the venue has adjusted the bars."""
+
+
 class Exchange:
     """Feed of one exchange. Event keys are `SYMBOL@EXCHANGE` unless the settings name others."""
 
@@ -72,6 +86,8 @@ class Exchange:
         self._interval_ns = interval_ns_of(settings.interval)
         self._markets: dict[str, Any] | None = None
         self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.publish]
+        self._gate = ActionGate(settings.exchange, self._keys if settings.has_stocks else {})
+        self.streams += self._gate.streams
         self._watchdog = Watchdog(settings.publish, settings.stale_s)
         venue = make_venue(settings)
         self._traits = traits_of(venue)
@@ -82,7 +98,7 @@ class Exchange:
 
     async def prepare(
         self, instruments: Sequence[Instrument], bar_s: int, now: int, count: int
-    ) -> tuple[list[BarClosed], list[str]]:
+    ) -> tuple[dict[str, Past], list[str]]:
         """Check the symbols. Return up to `count` past bars of each instrument that this feed has, and warnings.
 
         If the feed publishes such bars, the newest is left to it. A bar that may still change is left out. Raises
@@ -95,32 +111,66 @@ class Exchange:
         continues = "bars" in settings.publish and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s
         until, length = last_close(now, bar_ns), (count + continues) * bar_ns
         if settings.has_stocks:
-            length, venue.options["adjustment"] = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS, "split"
+            length = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS
         span = max(0, until - length) // NS_PER_MS, (until if continues else now) // NS_PER_MS
-        bars: list[BarClosed] = []
+        found: dict[str, Past] = {}
         try:
-            _PREPARED[msgspec.json.encode(settings)] = markets = await venue.load_markets()
-            self._require_symbols(markets)
+            self._require_symbols(markets := await venue.load_markets())
+            _PREPARED[msgspec.json.encode(settings)] = markets
             warnings = [text for symbol, each in own.items() for text in _unfit_filters(venue, symbol, each)]
             if count and own and not timeframe_within(venue, next(iter(own)), bar_s)[0]:
-                return [], [*warnings, f"no candles of {venue.id} add up to {bar_s} s, so the book warms up live"]
+                return {}, [*warnings, f"no candles of {venue.id} add up to {bar_s} s, so the book warms up live"]
+            actions = await self._past_actions(venue, [*own] if count else [], span[0] * NS_PER_MS, now)
+            if actions is None:
+                venue.options["adjustment"] = "split"
+                warnings.append(f"{venue.id} does not list its corporate actions now, so the history lacks dividends")
             for symbol, each in own.items() if count else ():
-                rows = await candles_between(venue, symbol, bar_s, *span)
+                made, (_, part_s) = actions.get(symbol, []) if actions else [], timeframe_within(venue, symbol, bar_s)
+                parts = restated(await candles_between(venue, symbol, part_s, *span), made, part_s)
+                rows = joined_candles(parts, bar_s * 1000)
                 final_at = rows[-1][0] * NS_PER_MS + bar_ns + LONGEST_LAG_NS if rows else 0
                 if continues or now < final_at or await venue_time(venue, now) < final_at:
                     rows = rows[:-1]
-                bars += (bar_of(row, each.id, bar_ns, now) for row in rows[-count:])
+                if bars := [bar_of(row, each.id, bar_ns, now) for row in rows[-count:]]:
+                    end = max([bars[-1].occurred_at, *(x.occurred_at for x in made if x.action == "split")])
+                    found[each.id] = Past(bars, None if actions is None else [x for x in made if x.occurred_at <= end])
         except FeedError:
             raise
         except Exception as error:  # noqa: BLE001 - as in `run`
-            reason = as_feed_error(f"{settings.exchange} cannot be reached", error)
-            key = f"{settings.api_key_env}, " if settings.api_key_env else ""
-            raise UnreachableError(f"{reason}; check {key}the network, and that it serves your country") from None
+            raise self._unreachable(venue, error) from None
         finally:
             await venue.close()
-        return bars, warnings
+        return found, warnings
+
+    async def _past_actions(
+        self,
+        venue: Any,  # noqa: ANN401
+        symbols: Sequence[str],
+        since: int,
+        now: int,
+    ) -> dict[str, list[ActionTaken]] | None:
+        """Return the splits and dividends of each stock between two times in ns, or None if the requests fail."""
+        if not (symbols and self._settings.has_stocks):
+            return {}
+        for attempt in range(TRIES):
+            await asyncio.sleep(attempt * PAUSE_S)
+            with suppress(ccxt.BaseError, ArithmeticError, LookupError, TypeError, ValueError):
+                past = [
+                    x for x in await venue.fetch_actions(symbols, local_date(since)) if x.ex_date <= local_date(now)
+                ]
+                return {symbol: actions_of(past, symbol, self._keys[symbol]) for symbol in symbols}
+        return None
+
+    def _unreachable(self, venue: Any, error: Exception) -> UnreachableError:  # noqa: ANN401
+        reason = as_feed_error(f"{self._settings.exchange} cannot be reached", error)
+        if not is_denial(error, getattr(venue, "error_status", None)):
+            return UnreachableError(str(reason), self._name, asked_wait_s(venue))
+        key = f"{self._settings.api_key_env}, and " if self._settings.api_key_env else ""
+        return DeniedError(f"{reason}; check {key}that it serves your country", self._name)
 
     def _require_symbols(self, markets: dict[str, Any]) -> None:
+        if not (markets or self._settings.has_stocks):  # of stocks, only those that were asked for are listed
+            raise ccxt.OnMaintenance("it lists no markets")
         for symbol, key in self._keys.items():
             if symbol not in markets:
                 near = "".join(get_close_matches(symbol.upper(), markets, 1))
@@ -132,7 +182,7 @@ class Exchange:
         """Publish events until canceled. Raises FeedError if the connection or a request fails."""
         venue = make_venue(self._settings, _PREPARED.pop(msgspec.json.encode(self._settings), self._markets))
         try:
-            await together(self._jobs(venue, await self._load(venue, sink), sink, since))
+            await together(self._jobs(venue, await self._load(venue, sink), self._gate.before(sink, since), since))
         except Exception as error:  # noqa: BLE001 - ccxt raises arbitrary exceptions if it cannot parse a response
             if isinstance(error, ccxt.BadSymbol):  # delisted: the next run leaves it out
                 self._markets = None
@@ -143,9 +193,9 @@ class Exchange:
     async def _load(self, venue: Any, sink: Sink) -> dict[str, str]:  # noqa: ANN401
         """Return the key of each symbol that the venue has, and report the others. Raises FeedError if it has none."""
         await venue.load_markets()
-        self._markets = venue.markets
         sink.heartbeat()
         missing = [symbol for symbol in self._keys if symbol not in venue.markets]
+        self._markets = None if missing else venue.markets  # during maintenance, a list may be incomplete
         if len(missing) == len(self._keys):
             raise FeedError(f"{self._settings.exchange} has no symbol {missing[0]}")
         for symbol in missing:
@@ -181,6 +231,10 @@ class Exchange:
             yield self._poll(partial(quotes.fetch, venue))
             if settings.quote_every_s:
                 yield quotes.sample()
+        if settings.has_stocks:
+            yield self._gate.run(
+                venue.fetch_actions, lambda key: key not in quotes.bars or quotes.bars[key].has_caught_up
+            )
         yield self._watchdog.run(sink)
 
     def _bar_job(self, venue: Any, bars: Bars) -> Job:  # noqa: ANN401
@@ -272,7 +326,7 @@ class Quotes:
     def _offer(self, key: str, ticker: Fields) -> None:
         """Publish a quote, or hold it until it is due."""
         now = self._sink.now()
-        if now < self._due_at.get(key, 0) or (key in self.bars and not self.bars[key].has_caught_up):
+        if now < self._due_at.get(key, 0) or (key in self.bars and self.bars[key].holds_quote()):
             self._held[key] = ticker
             return
         self._held.pop(key, None)

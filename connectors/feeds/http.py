@@ -15,6 +15,7 @@ from msgspec import Struct
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.feeds.protocol import Since, Sink
 from quorum.connectors.feeds.texts import TextPublisher
+from quorum.connectors.proxy import proxy_hint, through_proxy
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.errors import FeedError
 
@@ -80,14 +81,16 @@ class HttpFeed:
     async def run(self, sink: Sink, since: Since) -> None:
         """Poll until canceled. Raises FeedError."""
         try:
-            async with aiohttp.ClientSession(headers=self._headers, timeout=_TIMEOUT) as self._session:
+            self._session = aiohttp.ClientSession(headers=self._headers, timeout=_TIMEOUT, middlewares=[through_proxy])
+            async with self._session:
                 while True:
                     await self.poll(sink, since)
                     sink.heartbeat()
                     await asyncio.sleep(self._poll_s)
         except (aiohttp.ClientError, OSError) as error:  # its own message may contain an address with secrets
             reason = "timed out" if isinstance(error, TimeoutError) else getattr(error, "strerror", None)
-            raise self.error(f"the connection failed: {reason or type(error).__name__}", "network") from None
+            text = f"the connection failed: {reason or type(error).__name__}{proxy_hint(error)}"
+            raise self.error(text, "network") from None
 
     async def poll(self, sink: Sink, since: Since) -> None:
         """Publish the new texts, oldest first."""

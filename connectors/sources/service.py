@@ -18,6 +18,7 @@ from quorum.connectors.environment import VARIABLES
 from quorum.connectors.external_data import printable, try_decode
 from quorum.connectors.html_text import plain_text
 from quorum.connectors.keys import origin_of, secret_in
+from quorum.connectors.proxy import proxies_for, proxy_hint
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.connectors.text_cleaning import tidied
 from quorum.schemas.base import NS_PER_S, Event
@@ -109,11 +110,12 @@ class Service(requests.Session):
         self._take_turn()
         url = f"{self._stand_in}/{url.removeprefix('https://')}" if self._stand_in else url
         try:
-            response = super().request(method, url, **options)
+            response = super().request(method, url, **options | {"proxies": proxies_for(url)})
         except requests.RequestException as error:  # its message has the address, which may contain a key
             is_unreachable = isinstance(error, requests.ConnectionError) and not self._has_answered
             kind = FeedError if is_unreachable else _TemporaryError
-            raise kind(f"{self.name} does not answer ({type(error).__name__}); check the network") from None
+            reason = proxy_hint(error) or f" ({type(error).__name__})"
+            raise kind(f"{self.name} does not answer{reason}; check the network") from None
         self._has_answered = True
         if (status := self.status_of(response)) != HTTPStatus.OK:
             raise self._refusal(status, response)

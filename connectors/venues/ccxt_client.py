@@ -20,12 +20,14 @@ from urllib.parse import parse_qsl, urlsplit
 
 import ccxt
 
+from quorum.connectors.ccxt_denials import is_denial
+from quorum.connectors.proxy import proxies_for, proxy_hint
 from quorum.connectors.retry_after import retry_delay_s
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.hanging_requests import GaveWayError, first_answer
 from quorum.connectors.venues.protocol import MAX_ANSWER_CHARS
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
-from quorum.schemas.errors import ThrottledError, UnreadableError, VenueError
+from quorum.schemas.errors import OutageError, ThrottledError, UnreadableError, UnreadableOutageError, VenueError
 from quorum.schemas.venue import Placement, Refusal
 
 TIMEOUT_MS = 10_000
@@ -162,14 +164,16 @@ class Client:
             return ThrottledError(self.describe(error))
         is_known = isinstance(error, (ccxt.BaseError, VenueError))
         if not self.answer or (is_known and type(error) not in (ccxt.BadResponse, ccxt.ExchangeError)):
-            return VenueError(self.describe(error))
+            is_outage = isinstance(error, ccxt.BaseError | OutageError) and not is_denial(error, self.status)
+            return (OutageError if is_outage else VenueError)(self.describe(error))
         answer = self.answer
         with suppress(ValueError):
             answer = json.dumps(
                 json.loads(answer, parse_float=str, object_hook=_masked), separators=(",", ":"), ensure_ascii=False
             )
         answer = " ".join(self._credentials.scrub(answer).split())[:MAX_ANSWER_CHARS]
-        return UnreadableError(f"an answer is not understood ({self.describe(error)[:100]}): {answer}")
+        kind = UnreadableOutageError if is_known else UnreadableError
+        return kind(f"an answer is not understood ({self.describe(error)[:100]}): {answer}")
 
     def describe(self, error: BaseException) -> str:
         """Return an error in one line, without keys and signatures."""
@@ -178,7 +182,8 @@ class Client:
         text = _SIGNED.sub("", self._credentials.scrub(str(error))).removeprefix(self.exchange.id)
         if self._url:
             text = re.sub(r"https://[^/\s]*", "", text)
-        return f"{self.exchange.id}: {type(error).__name__}: {' '.join(text.split())[:MAX_REASON_CHARS]}"
+        text = " ".join(text.split())[:MAX_REASON_CHARS]
+        return f"{self.exchange.id}: {type(error).__name__}: {text}{proxy_hint(error)}"
 
     def _was_refused(self, error: Exception) -> bool:
         status, *later = self._statuses
@@ -209,6 +214,7 @@ class Client:
             self._statuses.append(None)
             more["timeout"] = more["timeout"], self._timeout_s or more["timeout"]
         url = self.address(url)
+        more["proxies"] = proxies_for(url)
         send = partial(self._transmit, method, url, allow_redirects=False, **more)
         response = self._await(send, is_read=is_read and not is_order) if self.patience_s else send()
         body = response.content.decode(errors="replace")

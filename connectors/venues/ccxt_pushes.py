@@ -9,6 +9,7 @@ from threading import Event, Semaphore
 from typing import Any
 
 from quorum.connectors.lazy_ccxt import ccxt
+from quorum.connectors.proxy import use_proxy
 from quorum.connectors.venues.ccxt_client import Client
 from quorum.schemas.backoff import backoff_s
 
@@ -52,6 +53,7 @@ def streaming(client: Client, turn: Semaphore, listings: list[dict[str, Any]]) -
     exchange = getattr(ccxt.pro, plain.id)({name: getattr(plain, name) for name in _SHARED})
     exchange.options["watchPositions"] = {"fetchPositionsSnapshot": False}
     exchange.set_markets(listings)
+    use_proxy(exchange)
     connection = exchange.client
 
     def request(*arguments: object) -> object:

@@ -25,12 +25,13 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
+from quorum.connectors.proxy import proxy_for
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import OutageError, VenueError
 from quorum.schemas.venue import (
     Access,
     Holdings,
@@ -314,24 +315,33 @@ class MetaTraderVenue(Venue):
             raise VenueError(f"MetaTrader's {function} failed: {answer.get('error')}")
         return answer["result"]
 
-    def _post(self, function: str, body: dict[str, Any], *, is_urgent: bool = False) -> tuple[int, dict[str, Any]]:
-        """Return the bridge's own answer. `http.client` neither retries, nor follows redirects, nor uses proxies."""
-        body = body | {"session": self._session}
+    def _connection(self) -> HTTPConnection:
         connect = HTTPSConnection if self._url.scheme == "https" else HTTPConnection
+        proxy = proxy_for(self._url.geturl())
+        connection = connect(proxy.address if proxy else self._url.netloc, timeout=TIMEOUT_S)
+        if proxy:
+            connection.set_tunnel(self._url.netloc, headers=proxy.headers)
+        return connection
+
+    def _post(self, function: str, body: dict[str, Any], *, is_urgent: bool = False) -> tuple[int, dict[str, Any]]:
+        """Return the bridge's own answer. `http.client` neither retries nor follows redirects."""
+        body = body | {"session": self._session}
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
+        kind: type[VenueError] = OutageError
         try:
-            with closing(connect(self._url.netloc, timeout=TIMEOUT_S)) as connection:
+            with closing(self._connection()) as connection:
                 connection.request(
                     "POST", f"{self._url.path.rstrip('/')}/mt5/{function}", json.dumps(body).encode(), headers
                 )
                 if is_urgent and not select([connection.sock], [], [], self.patience_s)[0]:
                     raise TimeoutError("no receipt")  # after its `100 Continue`, the broker may take its time
                 with connection.getresponse() as response:
+                    kind = VenueError if response.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN) else kind
                     # 15 digits drop the noise of binary sums, as in a volume of 0.30000000000000004.
                     answer = json.load(response, parse_float=lambda text: Decimal(f"{float(text):.15g}"))
             self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
-            raise VenueError(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
+            raise kind(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
         found, self._has_guards = answer.get("result"), answer.get("guards") is True
         if isinstance(found, dict):
             found = {name: found[name] for name in found if name not in ("login", "name")}

@@ -16,7 +16,7 @@ from typing import Any
 
 from ib_async import Client
 
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import OutageError, VenueError
 
 TIMEOUT_S = 15.0
 """A snapshot of prices may take 11 s to end."""
@@ -83,7 +83,7 @@ class Tws:
             self._connect()
             self.flush()
         if not self._inbox.is_online:
-            raise VenueError(f"{self._name} has lost its connection to Interactive Brokers")
+            raise OutageError(f"{self._name} has lost its connection to Interactive Brokers")
         self._inbox.messages = {}
         return self._client
 
@@ -142,9 +142,9 @@ class Tws:
                     await self._inbox.changed.wait()
         except TimeoutError:
             said = "".join(f"; it said: {each[2]}" for each in self._inbox.messages.get("error", [])[-1:])
-            raise VenueError(f"{self._name} did not answer within {timeout_s:g} s{said}") from None
+            raise OutageError(f"{self._name} did not answer within {timeout_s:g} s{said}") from None
         if not self._client.isReady():
-            raise VenueError(f"{self._name} closed the connection")
+            raise OutageError(f"{self._name} closed the connection")
 
     def _connect(self) -> None:
         self._inbox = _Inbox()
@@ -160,7 +160,7 @@ class Tws:
             self._runner.run(self._client.connectAsync(*self._address, timeout=TIMEOUT_S))
         except OSError as error:
             self._disconnect()
-            raise VenueError(
+            raise OutageError(
                 f"cannot connect to {self._name} ({str(error) or 'no answer'}); check that it is logged in, that its "
                 f"API is enabled, and that no other program uses client id {self._address[2]}"
             ) from None

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from copy import deepcopy
 from itertools import chain
 
+from quorum.agents.executor.core import replayed
 from quorum.agents.executor.messages import Halt
+from quorum.agents.executor.state import State
+from quorum.agents.executor.trades import forget_booked
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.topics import CONTROL, EXECUTORS, FILLS, ORDERS, PROGRESS
+from quorum.streams.embedded.cache import Cache
 from quorum.streams.embedded.log import EmbeddedLog, EmbeddedTail
 from quorum.streams.embedded.store import Cursor, Store
 from quorum.streams.executor.live_executor import Executing, halt_of
@@ -19,18 +24,34 @@ from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 
+SAVE_EVERY_EVENTS = 1_000
+REMEMBERED_EVENTS = 10_000
+"""Number of events among which a saved state recognizes a repeat. Unlike Kafka, the file itself repeats none."""
+
 
 class VenueExecutor(Executing):
     """Executes the book's orders at one venue."""
 
     def __init__(
-        self, event_log: EmbeddedLog, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock
+        self,
+        event_log: EmbeddedLog,
+        book: Book,
+        name: str,
+        venue: Venue,
+        health: Health,
+        clock: SteadyClock,
+        check: Callable[[], None] = lambda: None,
     ) -> None:
+        """Until `check` raises no VenueError, the executor only reports that error."""
         super().__init__(event_log, book, name, venue, health, clock)
-        self._store = event_log.store
+        self._store, self._check = event_log.store, check
+
+    def _check_account(self) -> None:
+        with self._standby.turn:
+            self._check()
 
     def _take_over(self) -> DriverLog:
-        return DriverLog(self._store, self._clock)
+        return DriverLog(self._store, self._clock, self._name)
 
     def _halts(self) -> Halts:
         return Halts(self._store, self._event_log.deployment())
@@ -39,9 +60,28 @@ class VenueExecutor(Executing):
 class DriverLog:
     """The driver's log: a placement is on the disk before it is sent."""
 
-    def __init__(self, store: Store, clock: Callable[[], int]) -> None:
+    def __init__(self, store: Store, clock: Callable[[], int], venue: str) -> None:
         self._store, self._clock = store, clock
-        self._cursor = Cursor(store, {ORDERS: 0, FILLS: 0})
+        self._cursor, self._cache = (
+            Cursor(store, {ORDERS: 0, FILLS: 0}),
+            Cache(store, f"executor-{venue}", (ORDERS, FILLS)),
+        )
+        self._start: State | None = None
+        self._unsaved = 0
+
+    def replayed(self, start: State) -> State:
+        """Continue the saved replay if it began alike, and save it again. The driver's own state is never saved."""
+        saved = self._cache.load()
+        if not saved or saved[0] != start:
+            saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
+        self._start, state, known, self._cursor.after = saved
+        events, applied, self._unsaved = self.read(), dict.fromkeys(known), 0
+        replayed(state, events, applied)
+        if len(events) >= SAVE_EVERY_EVENTS:
+            for inst in state.instruments.values():
+                forget_booked(inst)
+            self._cache.save((start, state, list(applied)[-REMEMBERED_EVENTS:], self._cursor.after))
+        return state
 
     def read(self) -> list[Event]:
         rows = sorted(chain.from_iterable(self._cursor.catch_up()), key=lambda row: row.topic == FILLS)
@@ -52,10 +92,13 @@ class DriverLog:
 
     def append(self, events: Sequence[Event]) -> None:
         self._store.append([(FILLS, event) for event in events], self._clock())
+        self._unsaved += len(events)
         metrics.executed(events)
 
     def report(self, report: ExecutorReported) -> None:
         self._store.append([(EXECUTORS, report)], self._clock())
+        if self._start and self._unsaved >= SAVE_EVERY_EVENTS:  # here, no placement waits to be sent
+            self.replayed(self._start)
 
 
 class Halts:

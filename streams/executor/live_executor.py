@@ -33,7 +33,7 @@ from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.errors import BookError, UnprotectedError, VenueError
+from quorum.schemas.errors import BookError, OutageError, UnprotectedError, VenueError
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -69,6 +69,29 @@ def require_safe(venue: Venue, *, cannot_withdraw: bool) -> None:
             raise VenueError(f"{subject}: {text}")
         if verdict != "ok":
             log.warning("%s: %s", subject, text)
+
+
+def outage_during(check: Callable[[], None]) -> str:
+    """Run a check of an account. Return why it has to be repeated later, or an empty string if it has passed.
+
+    Raises VenueError if it has failed.
+    """
+    try:
+        check()
+    except OutageError as error:
+        reason = f"no order is sent until the account can be checked: {error}"
+        log.warning(reason)
+        return reason
+    return ""
+
+
+def await_venue(check: Callable[[], None], health: Health, stopping: threading.Event) -> bool:
+    """Repeat a check until the venue answers. Return False if `stopping` was set first. Raises VenueError."""
+    while reason := outage_during(check):
+        if stopping.wait(health.restarting(PART, reason)):
+            return False
+    health.gone(PART)
+    return True
 
 
 def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool:
@@ -214,6 +237,9 @@ class Executing(Part):
     def _halts(self) -> Halts:
         """Start to follow pauses and kills."""
 
+    def _check_account(self) -> None:
+        """Raise VenueError unless the account is safe to trade. By default, the caller has already made sure."""
+
     def _on_failure(self, reason: str) -> None:
         self._problem = reason
         if self._standby.is_needed:  # the failures start anew, so that no liveness probe ends the process
@@ -225,6 +251,7 @@ class Executing(Part):
         book = self._book.name
         fenced = self._take_over()
         self._report(fenced, self._problem)
+        self._check_account()
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock, self._standby)
         self._health.running(PART)
         with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts:

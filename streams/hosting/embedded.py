@@ -4,22 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing, nullcontext
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 
 from msgspec.structs import replace
 
+from quorum.connectors.store.opening import open_store
+from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.venues.adapter_choice import open_venue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged
 from quorum.schemas.topics import CONTROL, PROGRESS
+from quorum.streams.embedded.archiver import Archiver
 from quorum.streams.embedded.executor import VenueExecutor
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.worker import Worker
-from quorum.streams.executor.live_executor import require_safe
+from quorum.streams.executor.live_executor import outage_during, require_safe
 from quorum.streams.hosting.process import Process
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.monitoring.pages import LOCAL
@@ -48,6 +51,16 @@ class EmbeddedProcess(Process):
         decided = self._store.last(PROGRESS)
         return self._store.event(decided).seq if decided else 0
 
+    def add_archiver(self, lake: str) -> None:
+        """Add the part that moves old events to Parquet: to `lake`, or else within the book's folder.
+
+        Raises QuorumError if `lake` is no valid address. It need not be reachable.
+        """
+        if "://" in lake and not lake.startswith(S3_PREFIX):
+            raise QuorumError(f"--lake {lake}: give a folder or s3://BUCKET/PREFIX")
+        place = lake and open_store(lake if lake.startswith(S3_PREFIX) else str(Path(lake).resolve())).where
+        self.parts["archiver"] = partial(Archiver, self.event_log, self._clock, place)
+
     def add_alerts(self, path: Path) -> None:
         """Add the parts that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
         from quorum.streams.alerts.alerting import Sentinel
@@ -58,11 +71,15 @@ class EmbeddedProcess(Process):
         self.parts["sentinel"] = lambda: Sentinel(self.event_log.where, lambda: self._store.failure, dispatch, "disk")
 
     def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
-        """Add the executor of a real account, with the checks that it has on Kafka. Raises VenueError."""
+        """Add the executor of a real account, with the checks that it has on Kafka. Raises VenueError.
+
+        If the venue is down, the executor makes them as soon as it is back.
+        """
         self.hide(keys.secrets)
         venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, self._clock)))
-        require_safe(venue, cannot_withdraw=cannot_withdraw)
-        executor = partial(VenueExecutor, self.event_log, book, name, venue, self.health, self._clock)
+        check = cache(partial(require_safe, venue, cannot_withdraw=cannot_withdraw))  # it has to pass only once
+        outage_during(check)
+        executor = partial(VenueExecutor, self.event_log, book, name, venue, self.health, self._clock, check)
         self.parts[f"executor {name}"] = executor
 
     def run(self, *prepare: Callable[[], None], display: AbstractContextManager[object]) -> None:

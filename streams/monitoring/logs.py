@@ -2,7 +2,7 @@
 
 An object contains `time`, `level`, `logger`, `message` and `worker`, then the fields of `extra` (`book`, `event`,
 `seq`, `partition`, ...), and `error` and `trace` if an exception was logged. Text from outside is escaped, so an entry
-is always one line. Secrets that are passed to `configure` never appear.
+is always one line. Secrets that are passed to `configure` never appear, nor does a proxy's password.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TextIO
 
+from quorum.connectors.proxy import proxy_passwords
 from quorum.display.output import printable
 
 CLIENT_LOG = logging.getLogger("librdkafka")
@@ -109,7 +110,7 @@ class _Formatter(logging.Formatter):
         """`secrets` are texts that no line may contain."""
         super().__init__()
         self._worker = worker
-        long_secrets = {secret for secret in secrets if len(secret) >= MIN_SECRET_CHARS}
+        long_secrets = {secret for secret in (*secrets, *proxy_passwords()) if len(secret) >= MIN_SECRET_CHARS}
         self._secrets = sorted(
             long_secrets | {json.dumps(secret)[1:-1] for secret in long_secrets}, key=len, reverse=True
         )

@@ -9,16 +9,23 @@ import asyncio
 from collections.abc import Iterable, Mapping
 from logging import getLogger
 from operator import attrgetter
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import FeedError
+from quorum.schemas.errors import DeniedError, FeedError, UnreachableError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import BarClosed
 from quorum.storage.warm_up_events import History, bar_tables, end_of
 from quorum.strategies.runtime import live
+
+if TYPE_CHECKING:
+    from quorum.connectors.feeds.exchange import Past
 
 MAX_FETCHED_BARS = 100_000
 """Most bars that are fetched of one instrument. A rule that needs more goes on warming up on live bars."""
@@ -28,10 +35,16 @@ log = getLogger("quorum.history")
 def check_feeds(book: Book, feeds: Mapping[str, Kind]) -> None:
     """Load the markets of every exchange feed, and log the book's trading filters that a venue would not accept.
 
-    Raises FeedError for a symbol that an exchange lacks, and UnreachableError if it does not answer. A feed that is
-    opened with the same settings starts with these markets.
+    Raises FeedError if an exchange lacks a symbol or denies access. One that is down is checked when the book warms up.
+    A feed that is opened with the same settings starts with these markets.
     """
-    _fetch(book, feeds, 0, 0)
+    for name, settings in feeds.items():
+        try:
+            _fetch(book, {name: settings}, 0, 0)
+        except DeniedError:
+            raise
+        except UnreachableError as error:
+            log.warning("%s; the book starts, and keeps trying", error)
 
 
 def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: str) -> list[HistoryGiven]:
@@ -39,34 +52,43 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
 
     The newest closed bar is left to a feed of the book's bars. The rule is then called on it at once, and the book
     takes its bars from that feed before any quote arrives. Start the feeds from `history_ends`. The book may come from
-    a topic, so this raises UntrustedError unless its files may run here.
+    a topic, so this raises UntrustedError unless its files may run here. Raises UnreachableError during an outage.
     """
     history, instruments = History(book, live()), tuple(instrument.id for instrument in book.instruments)
-    bars = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
+    pasts = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
+    bars = [bar for each in pasts.values() for bar in each.bars]
+    actions = [action for each in pasts.values() for action in each.actions or ()]
+    if actions:  # they take their places among the bars by the time of observation
+        bars = [replace(bar, observed_at=bar.occurred_at) for bar in bars]
     frames = [Frame.of_events(sorted(bars, key=attrgetter("occurred_at")), instruments)]
     found = bar_tables(frames, book, book.features.bar_s)
     try:
-        return history.events(found, lambda: frames, now, operator)
+        events = history.events(found, lambda: frames, now, operator, actions)
     except ValueError as error:
         raise FeedError(f"an indicator of {book.name} fails on the venue's history: {error}") from None
+    return [replace(each, adjusted_until=now) if pasts[each.instrument].actions is None else each for each in events]
 
 
 def history_ends(histories: Iterable[HistoryGiven]) -> dict[Stream, Newest]:
     """Return the `since` from which feeds continue these histories, without a hole or an overlap."""
-    return {(BarClosed, each.instrument): Newest(end_of(each), each.id) for each in histories}
+    ends: dict[Stream, Newest] = {}
+    for each in histories:
+        ends[BarClosed, each.instrument] = Newest(end_of(each), each.id, each.bars[-1].close)
+        if each.adjusted_until > end_of(each):
+            ends[ActionTaken, each.instrument] = Newest(each.adjusted_until, each.id)
+    return ends
 
 
-def _fetch(book: Book, feeds: Mapping[str, Kind], now: int, count: int) -> list[BarClosed]:
+def _fetch(book: Book, feeds: Mapping[str, Kind], now: int, count: int) -> dict[str, Past]:
     """Check each exchange feed, and return up to `count` bars of each instrument from the first feed that has any."""
-    bars: list[BarClosed] = []
+    pasts: dict[str, Past] = {}
     for name, settings in feeds.items():
         if isinstance(settings, ExchangeFeed):
             from quorum.connectors.feeds.exchange import Exchange  # noqa: PLC0415 - other feeds need no ccxt
 
-            done = {bar.key for bar in bars}
-            wanted = [instrument for instrument in book.instruments if instrument.id not in done]
+            wanted = [instrument for instrument in book.instruments if instrument.id not in pasts]
             found, warnings = asyncio.run(Exchange(name, settings).prepare(wanted, book.features.bar_s, now, count))
-            bars += found
+            pasts |= found
             for warning in warnings:
                 log.warning(warning)
-    return bars
+    return pasts

@@ -7,9 +7,9 @@ do its feeds. If the new ones cannot be used, the old ones go on, because open p
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from logging import getLogger
+from logging import INFO, WARNING, getLogger
 from queue import SimpleQueue
 
 from msgspec.structs import replace
@@ -22,6 +22,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, FeedError, LogError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved, clock_id
 from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, PROGRESS
@@ -58,7 +59,7 @@ class FeedPlan:
         return feeds
 
     def check(self, books: Sequence[Book], running: Collection[Book]) -> list[str]:
-        """Return the instruments that get no prices. Raises FeedError or UnreachableError if a feed cannot start.
+        """Return the instruments that get no prices. Raises FeedError for a mistake, but not for an outage.
 
         No venue is asked for a book that is `running`: it must continue through an outage or a delisting.
         """
@@ -75,10 +76,17 @@ def alerts_of(book: Book, alerts: Sequence[FeedAlert], now: int) -> Iterator[Ale
     ids = {each.id for each in book.instruments}
     for severity in dict.fromkeys(each.severity for each in alerts):
         if texts := [each.text for each in alerts if each.key in ids and each.severity == severity]:
-            text = "; ".join(texts)[:MAX_NOTE_CHARS]
+            text = "; ".join(dict.fromkeys(texts))[:MAX_NOTE_CHARS]
             yield derived_event(
                 AlertRaised, book.name, f"{PART}/{severity}", now, book=book.name, at=now, severity=severity, text=text
             )
+
+
+def _bar_streams(book: Book, feeds: Iterable[Kind]) -> list[Stream]:
+    """Return the streams of bars that these feeds take from exchanges for a book."""
+    exchanges = (each for each in feeds if isinstance(each, ExchangeFeed) and "bars" in each.publish)
+    keys = {key for each in exchanges for key in each.key_by_symbol.values()}
+    return [(BarClosed, each.id) for each in book.instruments if each.id in keys]
 
 
 class BookFeeds(Part):
@@ -98,36 +106,69 @@ class BookFeeds(Part):
         self._log, self._registry, self._names, self._plan = event_log, registry, names, plan
         self._health, self._operator, self._moved_from = health, operator, moved_from
         self._alerts = SimpleQueue[FeedAlert]()
+        self._outages: dict[str, UnreachableError] = {}
+        """Why books wait for their history, by name."""
 
     def turns(self) -> Turns:
         """Start and end the feeds' threads as the books change."""
         known: list[Book] = []
         running: dict[str, Kind] = {}
+        ends: dict[Stream, Newest] = {}
+        retry_at = 0.0
         with Threads(END_S) as threads:
             while True:
                 yield POLL_S
                 books = [book for book in self._registry.books if book.name in self._names]
-                self._raise_alerts(books)
-                if books == known or not all(map(self._is_read, books)):
+                self._publish(books, [self._alerts.get() for _ in range(self._alerts.qsize())])
+                is_due = bool(self._outages) and time.monotonic() >= retry_at
+                if (books == known and not is_due) or not all(map(self._is_read, books)):
                     continue
                 try:
-                    feeds, ends = self._plan.feeds(books) if books else {}, dict[Stream, Newest]()
-                    for book in books:
-                        yield from self._warm_up(book, feeds, ends)
+                    feeds = self._plan.feeds(books) if books else {}
                 except FeedError as error:
                     log.error("feeds cannot start", extra={"error": str(error)})  # noqa: TRY400 - one sentence
                     yield self._health.restarting(PART, str(error))
                     continue
-                self._health.running(PART)
+                for book in (book for book in books if books != known or book.name in self._outages):
+                    yield from self._warm_up(book, feeds, ends)
+                self._outages = {book.name: self._outages[book.name] for book in books if book.name in self._outages}
+                retry_at = time.monotonic() + self._pause_s()
+                held = set(self._held(books, feeds))
+                feeds = {name: x for name in feeds if (x := running.get(name) if name in held else feeds[name])}
                 threads.stop(*(name for name, settings in running.items() if feeds.get(name) != settings))
                 for name in feeds.keys() - threads.running.keys():
-                    make = partial(self._host, name, feeds[name], ends)
+                    make = partial(self._host, name, feeds[name], dict(ends))
                     threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
                 known, running = books, feeds
 
-    def _raise_alerts(self, books: Sequence[Book]) -> None:
+    def _pause_s(self) -> float:
+        """Report this part's health, and return the seconds until a missing history is requested again."""
+        if error := max(self._outages.values(), key=lambda each: each.retry_after_s, default=None):
+            return self._health.restarting(PART, str(error), asked_s=error.retry_after_s)
+        self._health.running(PART)
+        return 0.0
+
+    def _held(self, books: Sequence[Book], feeds: Mapping[str, Kind]) -> Iterator[str]:
+        """Yield the feeds that wait for a history. One that works and has run before may price open positions."""
+        for book in (book for book in books if book.name in self._outages):
+            yield self._outages[book.name].feed
+            for name, feed in feeds.items():
+                priced = (stream for each in books for stream in _bar_streams(each, [feed]))
+                if _bar_streams(book, [feed]) and not self._fed(list(priced)):
+                    yield name
+
+    def _fed(self, streams: Sequence[Stream]) -> set[Stream]:
+        """Return the streams that have had an event."""
+        logs = filter(None, (self._log, self._moved_from))
+        return {stream for each in logs for stream in newest_events(each, streams)[0]}
+
+    def _alert(self, book: Book, severity: Severity, text: str) -> None:
+        log.log(INFO if severity == "info" else WARNING, text, extra={"book": book.name})
+        self._publish([book], [FeedAlert(each.id, severity, text) for each in book.instruments])
+
+    def _publish(self, books: Sequence[Book], alerts: Sequence[FeedAlert]) -> None:
         """Publish the feeds' alerts. Prices must go on even if this process may not write to that topic."""
-        if alerts := [self._alerts.get() for _ in range(self._alerts.qsize())]:
+        if alerts:
             try:
                 self._log.publisher().publish(
                     [each for book in books for each in alerts_of(book, alerts, time.time_ns())]
@@ -146,22 +187,27 @@ class BookFeeds(Part):
         return False
 
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
-        """Send the book its history if it lacks bars, and note in `ends` where that ends. Raises UnreachableError."""
-        exchanges = (each for each in feeds.values() if isinstance(each, ExchangeFeed) and "bars" in each.publish)
-        keys = {key for each in exchanges for key in each.key_by_symbol.values()}
-        streams: list[Stream] = [(BarClosed, each.id) for each in book.instruments if each.id in keys]
-        logs = filter(None, (self._log, self._moved_from))
-        fed = {stream for each in logs for stream in newest_events(each, streams)[0]}
+        """Send the book its history if it lacks bars, and note in `ends` where that ends. Or else note the outage."""
+        streams, outage = _bar_streams(book, feeds.values()), self._outages.pop(book.name, None)
         progress = next(filter(None, self._log.newest(PROGRESS, book.name)), [None])[-1]
-        if fed.issuperset(streams) and not (isinstance(progress, JournalProcessed) and progress.bars_needed):
+        lacks_bars = outage or (isinstance(progress, JournalProcessed) and progress.bars_needed)
+        if not lacks_bars and self._fed(streams).issuperset(streams):
             return
+        ids = {each.id for each in book.instruments}
+        exchanges = {name: each for name, each in feeds.items() if isinstance(each, ExchangeFeed)}
+        own = {name: each for name, each in exchanges.items() if ids.intersection(each.key_by_symbol.values())}
         try:
-            histories = venue_histories(book, feeds, time.time_ns(), self._operator)
-        except UnreachableError:
-            raise
-        except (BookError, FeedError, SecretError) as error:  # asking again would not help, and the feeds must start
-            log.error("the book warms up on live bars", extra={"book": book.name, "error": str(error)})  # noqa: TRY400
+            histories = venue_histories(book, own, time.time_ns(), self._operator)
+        except UnreachableError as error:
+            self._outages[book.name] = error
+            if type(error) is not type(outage):  # the first failure, or an outage that has become a denial
+                self._alert(book, "warning", f"the book waits for its history, and keeps trying: {error}")
             return
+        except (BookError, FeedError, SecretError) as error:  # asking again would not help, and the feeds must start
+            self._alert(book, "warning", f"the book warms up on live bars: {error}")
+            return
+        if outage:
+            self._alert(book, "info", f"the feed {outage.feed} works again, and the book has its history")
         yield from WarmUp(self._log, lambda: histories).turns()
         ends |= history_ends(histories)
 

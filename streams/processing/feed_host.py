@@ -12,10 +12,12 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from logging import INFO, WARNING, getLogger
 from typing import Any, NamedTuple
 
-from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream
+from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream, price_of
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.notices import Severity
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.clock import SteadyClock
@@ -30,6 +32,10 @@ LOGGED_CHARS = 200
 LOG_EVERY_NS = 10 * NS_PER_S
 """Minimum interval between log messages with the same reason for a refusal. Every refusal is counted."""
 MAX_REASONS = 1_000
+OUTAGE_S = 60.0
+"""Time for which a source must fail to raise an alert, and for which one without events must answer to end it."""
+SUSPENDED_S = 5.0
+"""Shortest suspension of the machine after which a feed starts again."""
 log = getLogger("quorum.feed")
 
 
@@ -39,6 +45,25 @@ class FeedAlert(NamedTuple):
     key: str
     severity: Severity
     text: str
+
+
+class Suspension:
+    """Notices that the machine has slept. Timers stand still meanwhile, so a feed would wake up that much too late."""
+
+    def __init__(self, now: Callable[[], int]) -> None:
+        """`now` returns the time in ns, which goes on during a suspension."""
+        self._now = now
+        self._known_s = self._lead_s()
+
+    def _lead_s(self) -> float:
+        return self._now() / NS_PER_S - time.monotonic()
+
+    def has_happened(self) -> bool:
+        """Return whether the machine has slept since this was created. A slow drift of the clocks does not count."""
+        if (lead_s := self._lead_s()) - self._known_s >= SUSPENDED_S:
+            return True
+        self._known_s = lead_s
+        return False
 
 
 class HostSink:
@@ -84,7 +109,7 @@ class HostSink:
             self._meter.skipped("already published")
             return
         self._send(event)
-        self.since[stream] = Newest(event.occurred_at, event.id)
+        self.since[stream] = Newest(event.occurred_at, event.id, price_of(event))
         self._meter.published(event)
 
     def skip(self, why: str) -> None:
@@ -123,9 +148,14 @@ class FeedHost(Part):
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
         self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
         self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
-        self._meter = FeedMeter(name, feed.streams)
+        self._meter = FeedMeter(name, [each for each in feed.streams if each[0] is not ActionTaken])  # they are rare
+        self._on_alert = on_alert
         self._publisher = event_log.publisher()
         self._sink = HostSink(self._send, self._meter, SteadyClock(), on_alert)
+        self._suspension = Suspension(self._sink.now)
+        self._failing_since: float | None = None
+        """Monotonic time of the first failure since the source last worked."""
+        self._has_alerted = False
         health.probe(f"feed {name} is heard", self._silence)
 
     def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
@@ -144,11 +174,17 @@ class FeedHost(Part):
         self._publisher.confirm()
 
     def _call_source(self, runner: asyncio.Runner) -> Turns:
-        """Run the feed until it fails or falls silent. Then wait before the next call."""
+        """Run the feed until the machine has slept, or until it fails or falls silent, which is followed by a wait."""
         self._sink.heartbeat()
+        began, self._suspension = self._sink.last_received_at, Suspension(self._sink.now)
         call = runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since)))
         try:
             while not call.done():
+                if self._suspension.has_happened():
+                    log.info("reconnecting, because this machine has slept", extra={"feed": self._name})
+                    return
+                if self._sink.last_received_at - began >= OUTAGE_S * NS_PER_S:
+                    self._note_success()
                 if reason := self._silence():
                     raise FeedError(reason)  # noqa: TRY301 - it is a failure like any other
                 yield 0
@@ -158,13 +194,30 @@ class FeedHost(Part):
         except (FeedError, OSError) as error:
             pause_s = self._pause_s(error)
             log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
-            until = time.monotonic() + pause_s
-            while time.monotonic() < until:
+            self._note_failure(error, pause_s)
+            until = self._sink.now() + pause_s * NS_PER_S
+            while self._sink.now() < until:
                 yield 0
                 self._turn(runner, asyncio.sleep(min(POLL_S, pause_s)))
             self._health.running(self._part)
         finally:
             runner.run(_cancel(call))
+
+    def _note_failure(self, error: Exception, pause_s: float) -> None:
+        if self._failing_since is None:
+            self._failing_since = time.monotonic()
+        if not self._has_alerted and time.monotonic() + pause_s - self._failing_since >= OUTAGE_S:
+            self._has_alerted = True
+            self._alert("warning", f"the feed {self._name} fails, and keeps trying: {error}")
+
+    def _note_success(self) -> None:
+        if self._has_alerted:
+            self._alert("info", f"the feed {self._name} works again")
+        self._failing_since, self._has_alerted = None, False
+
+    def _alert(self, severity: Severity, text: str) -> None:
+        for key in dict.fromkeys(key for _, key in self._feed.streams):
+            self._on_alert(FeedAlert(key, severity, text))
 
     def _turn(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
         """Run the feed's event loop during a wait, then handle the log's answers."""
@@ -184,6 +237,10 @@ class FeedHost(Part):
         return f"{self._name}: silent for {silent_s:,.0f} s" if 0 < self._stale_s < silent_s else ""
 
     def _send(self, event: Event) -> None:
+        if isinstance(event, QuoteTicked) and self._suspension.has_happened():  # it would pass for a fresh price
+            self._meter.skipped("from before a suspension")
+            return
+        self._note_success()
         try:
             self._publisher.send(event)
         except BufferError:  # the log is slower than the source: let the source wait
@@ -204,5 +261,5 @@ async def _cancel(call: asyncio.Task[Any]) -> None:
 def newest_events(event_log: EventLog, streams: Sequence[Stream]) -> tuple[dict[Stream, Newest], list[str]]:
     """Return the newest event of each stream that has one in the log, and the ids of recent events."""
     oldest_first = [*event_log.newest_of(streams)][::-1]
-    found = {(type(event), event.key): Newest(event.occurred_at, event.id) for event in oldest_first}
+    found = {(type(event), event.key): Newest(event.occurred_at, event.id, price_of(event)) for event in oldest_first}
     return found, [event.id for event in oldest_first]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -21,10 +20,11 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
-from quorum.schemas.topics import JOURNAL
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.topics import EXECUTORS, JOURNAL, TOPIC_OF
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import books_folder
-from quorum.testkit.venue.server import serve
+from quorum.testkit.venue.server import Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.cli.commands import EXAMPLES, quorum
 from tests.patience import PATIENCE_S, wait_for
@@ -100,13 +100,11 @@ def test_the_example_trades_survives_a_kill_and_is_audited(tmp_path: Path) -> No
 
 
 def test_a_mistake_is_one_sentence_before_anything_is_written(venue: tuple[Simulation, str], tmp_path: Path) -> None:
-    with socket.socket() as closed:
-        closed.bind(("127.0.0.1", 0))
-        nowhere = f"http://127.0.0.1:{closed.getsockname()[1]}"
+    with serve(lambda _: Response(451, {})) as abroad:
         cases = [
             ("BTX/USDT@binance", venue[1], "", 2, "BTC/USDT?"),
             ("BTC/USDT@binanse", venue[1], "", 2, "binance?"),
-            ("BTC/USDT@binance", nowhere, "", 3, "cannot be reached"),
+            ("BTC/USDT@binance", abroad, "", 2, "serves your country"),
             ("BTC/USDT@binance", venue[1], "ccxt", 2, "[feeds]"),
         ]
         for instrument, url, lacking, code, words in cases:
@@ -141,3 +139,35 @@ def test_a_real_account_needs_its_confirmation_and_trades_once_across_a_kill(
         assert quorum("control", "kill", "first", "--yes", "--wait", "300").code == 0
     assert [each.side for each in entries("first", OrderFilled)] == ["buy", "sell"]
     assert [each.side for each in simulation.engine.fills] == ["buy", "sell"]
+
+
+def test_a_real_account_starts_in_an_outage_and_is_checked_before_its_first_order(
+    venue: tuple[Simulation, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def has_said(topic: str, words: str) -> bool:
+        assert process.poll() is None
+        event_log = EmbeddedLog.of("first")
+        with closing(event_log.store) as store:
+            return store.exists and any(words in repr(each) for each in event_log.events(topic, "first"))
+
+    simulation, outage = venue[0], [Response(503, b"")]
+    simulation.engine.can_withdraw = True
+    monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_KEY", "test-key")
+    monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_SECRET", "dGVzdC1zZWNyZXQ=")
+    trade = "control", "trade", "first", "BTC/USDT@sim", "long", "--stop", "49000", "--wait", "300"
+    with (
+        serve(lambda request: next(iter(outage), None) or simulation.answer(request)) as url,
+        paper(EXAMPLES / "venue" / "book.yaml", "--venue-url", url, "--confirm", "first") as process,
+    ):
+        wait_for(
+            lambda: has_said(TOPIC_OF[AlertRaised], "keeps trying") and has_said(EXECUTORS, "503 Service Unavailable")
+        )
+        assert [quorum("control", each, "first", "--wait", "300").code for each in ("pause", "resume")] == [0, 0]
+        outage.clear()
+        await_entries(process, "first", QuoteTicked)
+        quorum(*trade[:-1], "1")
+        wait_for(lambda: has_said(EXECUTORS, "can withdraw funds"))
+        assert (len(entries("first", HistoryGiven)), len(simulation.engine.orders)) == (1, 0)
+        simulation.engine.can_withdraw = False
+        wait_for(lambda: quorum(*trade).code >= 0 and bool(entries("first", OrderFilled)))
+    assert [each.side for each in simulation.engine.fills] == ["buy"]

@@ -14,7 +14,7 @@ import pytest
 from quorum.connectors.feeds.protocol import Newest, RecentIds, Since, Sink, Stream
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import FeedError, LogError
-from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
@@ -246,3 +246,30 @@ def test_a_book_gets_one_alert_per_severity_about_its_own_instruments(name: str)
     sink.alert(KEY, "info", "d")
     events = {each.id: (each.severity, each.text) for each in alerts_of(make_book([KEY]), alerts, T0)}
     assert list(events.values()) == [("warning", "a; c"), ("info", "d")]
+
+
+def test_after_a_suspension_the_feed_starts_again_without_its_old_quote(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def quote(bid: float) -> QuoteTicked:
+        sides: dict[str, Any] = {"bid": bid, "ask": bid + 1, "bid_size": 1.0, "ask_size": 1.0}
+        return QuoteTicked(id=f"{KEY}/quote/{bid:g}", key=KEY, occurred_at=now[0], observed_at=now[0], **sides)
+
+    def sleep(sink: Sink) -> None:
+        now[0] += 8 * 3_600 * NS_PER_S
+        sink.put(quote(100.0))  # it was waiting in the socket, so the feed does not look silent
+
+    now = [T0]
+    monkeypatch.setattr(f"{FeedHost.__module__}.SteadyClock", lambda: lambda: now[0])
+    host = run(Script(sleep, lambda sink: sink.put(quote(90.0))), name, lambda host: bool(sent(host)), stale_s=60)
+    assert sent(host) == [quote(90.0)]
+
+
+@pytest.mark.parametrize(("outage_s", "severities"), [(0.1, ["warning", "info"]), (600, [])])
+def test_only_a_lasting_failure_is_an_alert(
+    name: str, outage_s: float, severities: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(f"{FeedHost.__module__}.OUTAGE_S", outage_s)
+    feed, alerts = Script(fail("503"), fail("503"), lambda sink: sink.put(trade(1))), list[FeedAlert]()
+    run(feed, name, lambda host: bool(sent(host)), on_alert=alerts.append)
+    assert [each.severity for each in alerts] == severities

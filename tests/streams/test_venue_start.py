@@ -237,14 +237,12 @@ def test_a_perpetual_gets_the_funding_since_its_history(start: Callable[[str], V
 def test_mistakes_are_found_before_the_start(start: Callable[[str], Venue], caplog: pytest.LogCaptureFixture) -> None:
     venue = start("kraken")
 
-    def check(book: Book, url: str = venue.url) -> None:
-        check_feeds(book, implied_feeds(book, {}, url))
+    def check(book: Book) -> None:
+        check_feeds(book, implied_feeds(book, {}, venue.url))
 
     with pytest.raises(FeedError, match=r"did you mean BTC/USD\?") as mistyped:
         check(make_book(["BTX/USD@kraken"]))
-    with pytest.raises(FeedError, match="kraken cannot be reached") as unreachable:
-        check(make_book([venue.key]), "http://127.0.0.1:1")
-    assert (mistyped.value.exit_code, unreachable.value.exit_code) == (2, 3)
+    assert mistyped.value.exit_code == 2
     check(make_book([venue.key]))
     assert caplog.messages == []
     check(make_book([{"id": venue.key, "tick_size": "0.001"}]))

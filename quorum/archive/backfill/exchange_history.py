@@ -38,6 +38,7 @@ from quorum.connectors.feeds.ccxt_exchange import (
     why_no_rates,
 )
 from quorum.connectors.lazy_ccxt import ccxt, exchange_like
+from quorum.connectors.proxy import proxy_hint, use_proxy
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 from quorum.schemas.currencies import currency_of
@@ -67,6 +68,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
         suggestion = f"; did you mean {near}?" if (near := exchange_like(name)) else ""
         raise VenueError(f"--exchange {printable(name)}: not supported by ccxt{suggestion}")
     exchange = getattr(ccxt.async_support, name)()
+    use_proxy(exchange)
     check_responses(exchange)
     mend_candles(exchange)
     return exchange
@@ -245,7 +247,7 @@ class Venue:
             times = f" after {tried} tries" if tried > 1 else ""
             kind = VenueError if _may_pass(error) else RefusedError
             hint = "; check your network connection" if _is_unreached(error) else ""
-            raise kind(f"{self.name}: {type(error).__name__}{times}: {message}{hint}") from None
+            raise kind(f"{self.name}: {type(error).__name__}{times}: {message}{proxy_hint(error) or hint}") from None
 
     def _gives_up(self, state: RetryCallState) -> bool:
         error = state.outcome.exception() if state.outcome else None

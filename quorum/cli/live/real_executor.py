@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 import typer
@@ -28,7 +29,7 @@ class AccountOptions(NamedTuple):
 def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
     """Run the executor of one account until a signal stops it."""
     from quorum.connectors.venues.adapter_choice import open_venue
-    from quorum.streams.executor.live_executor import require_safe
+    from quorum.streams.executor.live_executor import await_venue, require_safe
     from quorum.streams.executor.worker import VenueExecutor
     from quorum.streams.hosting.service import Service
     from quorum.streams.journal.clock import SteadyClock
@@ -40,7 +41,9 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
     kafka, health, clock = service.kafka, service.health, SteadyClock()
     with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
-        require_safe(venue, cannot_withdraw=options.cannot_withdraw)
+        # Before the fencing, so that an executor with a wrong key or no network does not end one that works.
+        if not await_venue(partial(require_safe, venue, cannot_withdraw=options.cannot_withdraw), health, stopping):
+            return
         create_topics(kafka)
         if await_rights(kafka, ["venue"], health, stopping):
             VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)

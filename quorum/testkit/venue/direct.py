@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.errors import ThrottledError, VenueError
+from quorum.schemas.errors import OutageError, ThrottledError, VenueError
 from quorum.schemas.venue import (
     Access,
     FundingReport,
@@ -101,4 +101,4 @@ class DirectVenue(Venue):
         try:
             return self.faults.run(call, action)
         except FaultError as error:
-            raise (ThrottledError if error.symptom == "rate_limit" else VenueError)(f"test venue: {error}") from None
+            raise (ThrottledError if error.symptom == "rate_limit" else OutageError)(f"test venue: {error}") from None

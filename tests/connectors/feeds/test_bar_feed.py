@@ -97,7 +97,7 @@ def test_history_has_only_final_candles_and_one_that_a_reply_skipped(lag_s: int,
     venue.omits = lambda opened, _: opened == 480 and venue.requests == 1
     instrument, now = replace(make_book().instruments[0], id="A"), venue.time.now() + ahead_s * NS_PER_S
     with venue.installed():
-        bars, _ = asyncio.run(venue.feed(("trades",)).prepare([instrument], 60, now, 9))
+        bars = asyncio.run(venue.feed(("trades",)).prepare([instrument], 60, now, 9))[0][instrument.id].bars
     assert [each.close for each in bars[-3:]] == [price(last - 121), price(last - 61), price(last - 1)]
 
 
@@ -111,3 +111,19 @@ def test_a_download_leaves_an_unfinished_candle_to_the_next_one(
     assert asyncio.run(backfill(Venue(venue, "A"), FolderStore(tmp_path), request)).rows == 8
     venue.time.at = 900
     assert asyncio.run(backfill(Venue(venue, "A"), FolderStore(tmp_path), request)).rows == 2
+
+
+def test_after_a_start_in_an_outage_the_missed_bar_precedes_the_first_quote() -> None:
+    venue = FaultyVenue(fails=lambda _, at: at < 5_100, time=VirtualTime(5_000))
+    run = venue.run(5_110, transport="rest", interval="1h")
+    assert [type(each).__name__ for each in run.events if each.key == "A"][:2] == ["BarClosed", "QuoteTicked"]
+
+
+def test_quotes_wait_only_seconds_for_bars_that_fail() -> None:
+    run = FaultyVenue(fails=lambda kind, _: kind == "bars").run(22, transport="rest")
+    assert {type(each).__name__ for each in run.events if each.key == "A"} == {"QuoteTicked"}
+
+
+def test_a_bar_follows_a_long_outage_within_half_a_minute() -> None:
+    venue = FaultyVenue(fails=lambda _, at: 3_595 < at < 4_900, time=VirtualTime(3_590))
+    assert venue.run(4_931, publish=("bars",), transport="rest", interval="1h", stale_s=0).bars == final(3_600)

@@ -1,0 +1,27 @@
+"""Tells an exchange that denies access from one that is down. Waiting helps only with the second."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+
+from quorum.connectors.lazy_ccxt import ccxt
+from quorum.schemas.errors import ProxyError
+
+_DENIED = (
+    HTTPStatus.BAD_REQUEST,
+    HTTPStatus.UNAUTHORIZED,
+    HTTPStatus.FORBIDDEN,
+    HTTPStatus.UNAVAILABLE_FOR_LEGAL_REASONS,
+)
+
+
+def is_denial(error: Exception, status: int | None) -> bool:
+    """Return whether a request has failed for its key, its country or a setting. `status` is its response's, if any.
+
+    ccxt's classes alone do not tell: a blocked country is ExchangeNotAvailable, and a broken tunnel an ExchangeError.
+    """
+    is_busy = isinstance(error, ccxt.DDoSProtection | ccxt.RateLimitExceeded | ccxt.OnMaintenance)
+    if is_busy or (status or 0) >= HTTPStatus.INTERNAL_SERVER_ERROR:
+        return False
+    has_known_code = isinstance(error, ccxt.ExchangeError) and type(error) is not ccxt.ExchangeError
+    return has_known_code or status in _DENIED or isinstance(error, ProxyError)

@@ -1,0 +1,103 @@
+"""A start waits for a venue that is down, and ends at once for a mistake."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from decimal import Decimal
+from functools import partial
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.connectors.feeds.from_instruments import implied_feeds
+from quorum.connectors.lazy_ccxt import ccxt
+from quorum.connectors.venues.adapter_choice import open_venue
+from quorum.connectors.venues.credentials import Credentials
+from quorum.schemas.errors import DeniedError, OutageError, UnreachableError, VenueError
+from quorum.streams.executor.live_executor import await_venue, outage_during, require_safe
+from quorum.streams.monitoring.health import Health
+from quorum.streams.ops.feed_history import check_feeds
+from quorum.streams.processing import book_feeds
+from quorum.testkit.venue.server import Dialect, Response, serve
+from quorum.testkit.venue.simulation import Simulation
+from tests.agents.builders import bar, make_book
+from tests.connectors.venues.rig import account_at
+
+EXCHANGES = "binance", "okx", "bybit", "kraken", "coinbase", "alpaca"
+PAGE = b"<html>We will be back soon</html>"
+OUTAGES = Response(503, b""), Response(429, {}), Response(524, PAGE), Response(200, PAGE), None
+"""The last one is a connection that ends without an answer."""
+
+
+@pytest.fixture(autouse=True)
+def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ccxt.async_support.Exchange, "timeout_on_exit", 0)
+    monkeypatch.setattr(ccxt.async_support.Exchange, "enableRateLimit", False)
+
+
+def check_account(exchange: str, url: str, key: str = Dialect.key) -> str:
+    instrument = "SPY@test" if exchange == "alpaca" else "BTC/USD@test"
+    book = replace(make_book([instrument]), accounts={"test": account_at(exchange)})
+    with closing(open_venue(book, "test", Credentials(key, Dialect.secret, "word"), url)) as venue:
+        return outage_during(partial(require_safe, venue, cannot_withdraw=True))
+
+
+def check_feed(exchange: str, url: str) -> None:
+    book = make_book(["SPY@alpaca" if exchange == "alpaca" else f"BTC/USD@{exchange}"])
+    check_feeds(book, implied_feeds(book, {}, url))
+
+
+@pytest.mark.parametrize("exchange", EXCHANGES)
+@pytest.mark.parametrize("outage", OUTAGES, ids=lambda each: str(each and each.status))
+def test_an_outage_ends_no_start(exchange: str, outage: Response | None, caplog: pytest.LogCaptureFixture) -> None:
+    with serve(lambda _: outage) as url:
+        assert check_account(exchange, url).startswith("no order is sent until")
+        check_feed(exchange, url)
+    assert "the book starts, and keeps trying" in caplog.text
+
+
+@pytest.mark.parametrize("exchange", EXCHANGES)
+def test_a_wrong_key_is_no_outage(exchange: str) -> None:
+    simulation = Simulation(exchange, {}, {}, {}, fee_bps=Decimal(0), fee_in="quote", volatility_pct=0, seed=1)
+    with serve(simulation.answer) as url, pytest.raises(VenueError):
+        check_account(exchange, url, "wrong-key")
+
+
+@pytest.mark.parametrize(("exchange", "status"), [("binance", 451), ("alpaca", 401), ("alpaca", 403)])
+def test_a_denied_feed_is_no_outage(exchange: str, status: int) -> None:
+    with serve(lambda _: Response(status, b"<html>No</html>")) as url, pytest.raises(DeniedError):
+        check_feed(exchange, url)
+
+
+def test_a_worker_repeats_its_check_until_the_venue_answers() -> None:
+    health, stopping, down = Mock(restarting=lambda *_: 0), threading.Event(), OutageError("503")
+    assert await_venue(Mock(side_effect=[down, down, None]), health, stopping)
+    with pytest.raises(VenueError, match="can withdraw"):
+        await_venue(Mock(side_effect=[down, VenueError("can withdraw")]), health, stopping)
+    stopping.set()
+    assert not await_venue(Mock(side_effect=down), health, stopping)
+
+
+def test_a_missing_history_holds_back_no_feed_that_has_run_before(monkeypatch: pytest.MonkeyPatch) -> None:
+    def newest_of(streams: Any) -> Iterator[object]:
+        return (bar(1, 100, 100, 100, key) for _, key in streams if key.endswith("@kraken"))
+
+    book, clock = make_book(["BTC/USD@kraken", "BTC/USD@binance", "BTC/USD@coinbase"]), Mock(time_ns=lambda: 1)
+    down = UnreachableError("429", "binance", retry_after_s=120)
+    threads, event_log = Mock(running={}), Mock(newest=lambda *_: [], newest_of=newest_of)
+    threads.start = threads.running.setdefault
+    monkeypatch.setattr(book_feeds, "Threads", lambda _: closing(threads))
+    monkeypatch.setattr(book_feeds, "time", clock)
+    monkeypatch.setattr(book_feeds, "venue_histories", fetch := Mock(side_effect=[down, down, []]))
+    monkeypatch.setattr(book_feeds.BookFeeds, "_is_read", lambda *_: True)
+    part = book_feeds.BookFeeds(event_log, Mock(books=[book]), [book.name], book_feeds.FeedPlan({}), Health("w"), "me")
+    next(turns := part.turns())
+    for at_s, requests, feeds in (0, 1, 1), (119, 1, 1), (120, 2, 1), (240, 3, 3), (999, 3, 3):
+        clock.monotonic.return_value = at_s
+        next(turns)
+        assert (fetch.call_count, len(threads.running), "kraken" in threads.running) == (requests, feeds, True)
+    assert [call.args[0][0].severity for call in event_log.publisher().publish.call_args_list] == ["warning", "info"]

@@ -37,7 +37,7 @@ def book(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
     """Book a fill, a payment or an adjustment. If that ends a round trip, return its PnL after fees."""
     if isinstance(event, OrderFilled):
         change, fee, reason = event.quantity if event.side == "buy" else -event.quantity, event.fee, None
-        holding.filled_at = desk.now
+        holding.filled_at = max(holding.filled_at, event.occurred_at)
     elif isinstance(event, FundingPaid):
         return _settle(desk, holding, event, event.id, event.amount, -event.amount, ZERO, event.reason or "funding")
     else:

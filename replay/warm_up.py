@@ -36,7 +36,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.storage.replay_inputs import WarmUp
-from quorum.storage.warm_up_events import tables_of
+from quorum.storage.warm_up_events import less_dividends, tables_of
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.inputs import Inputs
 from quorum.strategies.host.warm_up import learned
@@ -87,17 +87,23 @@ class Past:
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
         for holding, bars in zip(desk.listed, self._latest(periods.bar_s, longest)[1], strict=False):
-            learn(desk, holding.market, _candles(bars, periods.bar_s))
+            learn(
+                desk, holding.market, _candles(self._less_dividends(bars, holding.name, periods.bar_s), periods.bar_s)
+            )
         self._continue_bars(desk)
         if wanted := desk.derived(Chart).bars_wanted:
             _, tables = self._latest(periods.bar_s, max(longest, wanted // SETTLED))
             for holding, bars in zip(desk.listed, tables, strict=False):
-                chart.learn(desk, holding, _candles(bars[-wanted:], periods.bar_s))
+                shown = self._less_dividends(bars[-wanted:], holding.name, periods.bar_s)
+                chart.learn(desk, holding, _candles(shown, periods.bar_s))
         needed = max(bars_needed(book), periods.ema_slow if book.asked else 0)
         is_warm = (
             self.warm_inputs(strategy.strategy.inputs) if isinstance(strategy, Host) and strategy.strategy else True
         )
         return is_warm and all(each.market.bars >= needed for each in compress(desk.listed, self._members))
+
+    def _less_dividends(self, bars: Floats, instrument: str, bar_s: int) -> Floats:
+        return less_dividends(bars, [each for each in self._actions if each.key == instrument], bar_s * NS_PER_S)
 
     def _continue_bars(self, desk: Desk) -> None:
         """Hand a desk the bars that ticks or shorter bars have begun before the start."""

@@ -54,6 +54,8 @@ def _learn_history(desk: Desk, event: HistoryGiven) -> None:
             Candle(start, start + bar_s, bar.open or 0.0, bar.high, bar.low, bar.close, bar.volume or 0.0)
             for start, bar in zip(starts, event.bars, strict=True)
         ]
+        if not holding.market.seen_at:
+            holding.market.adjusted_until = holding.market.adjusted_until or event.adjusted_until
         if holding.market.bars < min(len(bars), indicators.bars_needed(desk.book)):
             indicators.learn(desk, holding.market, bars)
             desk.touch(holding)

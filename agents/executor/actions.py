@@ -3,19 +3,54 @@
 Some brokers cancel resting orders at a split and others adjust them, so the executor takes its own down. It places
 them again once the venue quotes the new shares: an old quote would trigger a restated stop or target. Until then it
 places nothing in the instrument, and does not compare the position.
+
+A stop may have sold new shares while the executor was down. Its trades are booked after the split.
 """
 
 from __future__ import annotations
 
+from decimal import Decimal
+
 from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
 from quorum.agents.common.money import plain
-from quorum.agents.executor.log import end, report, write
+from quorum.agents.executor.log import end, report, signal, write
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.state import WATCH_NS, Difference, InstrumentState, State
+from quorum.agents.executor.state import RECONCILE_NS, WATCH_NS, Difference, InstrumentState, Placed, Sighting, State
 from quorum.agents.executor.tasks import Rank, Task
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderCanceled
 from quorum.schemas.events.placements import OtherHoldingChanged
+
+CLEAR_JUMP = Decimal("1.15")
+"""Smallest factor between two prices that tells new shares from old ones."""
+
+
+def awaits_split(state: State, inst: InstrumentState, placed: Placed, seen: Sighting) -> bool:
+    """Return whether a stop has traded in the shares of a split that the executor has yet to follow.
+
+    After a downtime, the feed may still be catching up. So an old trade far from its trigger waits a minute for one.
+    """
+    trade, trigger = seen.trade, placed.placement.trigger_price
+    is_stop = inst.has_shares and placed.order.role == "stop" and placed.placement.id in inst.live
+    if not (is_stop and trigger) or inst.releases or state.is_read_only:
+        return False
+    has_grown = max(trade.quantity, placed.reported) > placed.placement.quantity
+    if not has_grown and max(trade.price, trigger) < CLEAR_JUMP * min(trade.price, trigger):
+        return False
+    if split := next((each for each, _ in inst.actions.values() if each.action == "split"), None):
+        return has_grown or _is_new_price(trade.price, split)
+    return trade.at + RECONCILE_NS < seen.at and state.now < seen.at + RECONCILE_NS
+
+
+def _is_at_rest(state: State, inst: InstrumentState) -> bool:
+    """Return whether nothing can trade any more, and all trades in old shares are booked."""
+    if inst.is_stale or any(each.status != "ending" or inst.unlisted(each) for each in inst.live.values()):
+        return False
+    ended = {number: each for each in inst.live.values() for number in each.venue_orders}
+    waiting = [(ended.get(seen.trade.venue_order), seen) for seen in inst.unbooked.values()]
+    if not waiting:
+        return not inst.live
+    return all(placed and awaits_split(state, inst, placed, seen) for placed, seen in waiting)
 
 
 def tasks(inst: InstrumentState) -> list[Task]:
@@ -31,7 +66,7 @@ def settle(state: State, inst: InstrumentState) -> None:
     if inst.releases:  # an operator's write-off is the way out, so it waits for no quote
         is_ready = not (inst.live and inst.is_reachable)
     else:
-        is_ready = not inst.live and inst.is_steady and (not is_split or _quotes_new_shares(inst, action))
+        is_ready = _is_at_rest(state, inst) and (not is_split or _quotes_new_shares(inst, action))
     if inst.is_listed and (inst.position or inst.orders) and not is_ready:
         return
     if inst.position != action.held:
@@ -42,6 +77,8 @@ def settle(state: State, inst: InstrumentState) -> None:
         is_old_entry = order.role == "entry" and order.arrival <= last
         if not is_split or (is_old_entry and in_new_shares(order.left, action) < action.lot_size):
             end(state, order, OrderCanceled, NO_LOT_LEFT if is_split else DELISTED)
+    for placed in [each for each in inst.live.values() if each.status == "ending"]:
+        signal(state, placed, "trades_add_up")  # they are booked next, like any late trade of an ended order
     change = plain(in_new_shares(inst.other, action) - inst.other if is_split else action.held)
     write(
         state,
@@ -62,4 +99,8 @@ def _quotes_new_shares(inst: InstrumentState, split: ActionApplied) -> bool:
         return False
     bid = inst.quote.bid
     inst.first_bid = inst.first_bid or bid
-    return bid != inst.first_bid or abs(bid - split.price) < abs(per_new_share(bid, split) - split.price)
+    return bid != inst.first_bid or _is_new_price(bid, split)
+
+
+def _is_new_price(price: Decimal, split: ActionApplied) -> bool:
+    return abs(price - split.price) < abs(per_new_share(price, split) - split.price)

@@ -21,8 +21,8 @@ HALTED = "the instrument is halted, because its shares have changed without a tr
 SAME_VALUE = Decimal("0.02")
 """Share of a stop's value by which rounding may change it at a split."""
 WAY_OUT = (
-    "The executor sends no order in it, not even for a kill. Check its stop at the venue now. After a split or a stock"
-    " dividend, add that to the book's list of actions. Otherwise run `quorum control write-off`, and then close the"
+    "The executor sends no order in it, not even for a kill. Check its stop at the venue now. A split ends this once"
+    " a feed of the book lists it. Otherwise run `quorum control write-off`, and then close the"
     " shares at the venue. See docs/runbook/changed-shares.md."
 )
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.executor.actions import awaits_split
 from quorum.agents.executor.log import report, signal, start, write
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
@@ -57,7 +58,7 @@ def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]
     if inst.is_steady:
         inst.trades_until = max(inst.trades_until, state.asked_at)
         inst.client_ids = {order.venue_order: order.id for order in inst.forgotten or ()}
-    inst.booked = {name: at for name, at in inst.booked.items() if at > _horizon(inst)}
+    forget_booked(inst)
     for placed in () if inst.unbooked else list(inst.live.values()):
         signal(state, placed, "trades_read")
 
@@ -117,6 +118,8 @@ def book_trades(state: State, inst: InstrumentState) -> None:
     """Book trades in the venue's order, up to the first whose order is unsettled. End placements that add up."""
     for name, seen in sorted(inst.unbooked.items(), key=lambda item: (item[1].trade.at, len(item[0]), item[0])):
         placed = _placement_of(inst, seen.trade)
+        if placed and awaits_split(state, inst, placed, seen):
+            break
         if placed:
             if seen.trade.quantity >= placed.left:
                 record_attached(state, inst, placed, placed.placement.quantity)
@@ -202,7 +205,8 @@ def _suspects(inst: InstrumentState, seen: Sighting) -> Iterator[Placed]:
     lost = [each for each in inst.past.values() if each.status == "lost"]
     for placed in (*inst.live.values(), *(each for each in lost if seen.trade.at - each.changed_at < NS_PER_DAY)):
         is_unnamed = placed.placement.trigger_price is not None or not placed.venue_orders
-        if is_unnamed and placed.placement.side == seen.trade.side and seen.trade.quantity <= placed.left:
+        fits = seen.trade.quantity <= placed.left or inst.has_shares  # a split enlarges a stop
+        if is_unnamed and placed.placement.side == seen.trade.side and fits:
             yield placed
 
 
@@ -304,6 +308,11 @@ def _book_coin_fee(state: State, inst: InstrumentState, trade: TradeReport) -> N
     if _is_in_coin(inst, trade) and name not in inst.booked and (placed := _placement_of(inst, trade)):
         change = {"quantity": plain(-trade.fee), "price": plain(trade.price), "reason": "fee"}
         write(state, PositionAdjusted, name, trade.instrument, trade.at, order=placed.order.request.id, **change)
+
+
+def forget_booked(inst: InstrumentState) -> None:
+    """Forget the ids of the trades and payments that no list will show again."""
+    inst.booked = {name: at for name, at in inst.booked.items() if at > _horizon(inst)}
 
 
 def _horizon(inst: InstrumentState) -> int:

@@ -20,7 +20,8 @@ def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApp
     """Return the effects of an action. There are none if it is repeated or cannot be applied; an alert says why not."""
     market, name = holding.market, holding.name
     is_new = event.occurred_at // NS_PER_DAY > market.actions.get(event.action, 0) // NS_PER_DAY
-    if not is_new or event.occurred_at < desk.began_at or holding.instrument.kind != "spot" or is_delisted(holding):
+    is_history = event.occurred_at <= (market.adjusted_until or desk.began_at - 1)
+    if not is_new or is_history or holding.instrument.kind != "spot" or is_delisted(holding):
         return None
     market.actions[event.action] = event.occurred_at
     if event.action == "rename":
@@ -30,6 +31,9 @@ def record_action(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApp
         text = f"{name}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {problem}"
         desk.alert("critical", text, name)
         return None
+    if event.action == "dividend" and desk.began_at and desk.book.accounts and holding.filled_at > event.occurred_at:
+        text = f"{name}: the dividend of {event.per_share:g} is booked on the position after a later fill"
+        desk.alert("warning", f"{text}; if the broker pays another amount, correct the book's `cash`", name)
     action = _effects(desk, holding, event)
     if action.action != "delisting":
         market.price = float(action.price)

@@ -21,7 +21,7 @@ from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import BreakerAction, Clamp, ConsensusReached, Route
-from quorum.schemas.events.execution import Auction, ExitKind, OrderRole
+from quorum.schemas.events.execution import Auction, ExitKind, OrderRole, Trail
 from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
 
 # Written by `ingestion`
@@ -43,6 +43,8 @@ class Market:
     """Number of bars that have closed."""
     closed_until: int = 0
     """End of the last one, in s."""
+    closed_at: int = 0
+    """When its close occurred. For a daily bar, that is the end of the session and not of the date."""
     forming: Candle | None = None
     parts_until: int = 0
     """End of the last shorter bar that has become a part of one, in s."""
@@ -81,6 +83,8 @@ class Market:
     """For a future: how much more the next contract cost when both last had a price at the same time."""
     actions: dict[str, int] = dataclasses.field(default_factory=dict)
     """Time of the last corporate action of each kind."""
+    adjusted_until: int = 0
+    """Time up to which the history that preceded its first price includes corporate actions; 0 without one."""
 
     @property
     def move(self) -> float:
@@ -414,6 +418,8 @@ class Trade(Struct):
     """By entry, for the adds that came with a nearer stop of their own."""
     take_profit: Decimal | None = None
     trail_pct: float = 0.0
+    best_price: float | None = None
+    """The best price that its stop has yet to follow, such as a close during an outage."""
     ended_by: Literal[Why, "target"] | None = None
     """What has begun to close it for good. No later target keeps it then."""
     rolled: tuple[Decimal, Decimal] | None = None
@@ -526,6 +532,7 @@ class Order(Struct, gc=False):
     is_post_only: bool = False
     held_until: int = 0
     """For an order in an auction: its `place_from`."""
+    trails: tuple[Trail, ...] = ()
 
     def expected_price(self) -> float:
         """Return its trigger, else its limit, else the market's price; 0 for a level that is not a price yet."""
@@ -545,6 +552,8 @@ class Lot(Struct, gc=False):
     """As it was approved. From the first fill on, it is a price that follows the trade. So is `take_profit`."""
     take_profit: Trigger | None
     held: Decimal = ZERO
+    trails: tuple[Trail, ...] = ()
+    """How its stop follows ticks."""
 
 
 Refused = Literal[OrderRole, "move"]

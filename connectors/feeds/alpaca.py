@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from datetime import date, timedelta
 from email.utils import mktime_tz, parsedate_tz
 from typing import Any
 
+from quorum.connectors.external_data import printable
+from quorum.connectors.feeds.corporate_actions import Announced, local_date
 from quorum.connectors.lazy_ccxt import ccxt
+from quorum.schemas.base import NS_PER_MS
 
 Row = dict[str, Any]
 PAGE = 10_000
@@ -14,6 +18,11 @@ MAX_QUOTE_AGE_MS = 60_000
 """A closed or halted market answers with its last quote for days."""
 MAX_SPREAD = 0.01
 """Share of the bid. IEX alone is often far from the national quote, and would trigger stops that no trade reached."""
+ACTIONS_PAGE = 1_000
+PROCESSED_WITHIN = timedelta(days=90)
+"""Alpaca selects actions by the day on which it processes them. For a dividend, that is the day of payment."""
+_SUBJECTS = "symbol", "acquiree_symbol", "source_symbol", "old_symbol"
+"""Fields that name the stock whose holders an action concerns."""
 _Coins: Any = ccxt.async_support.alpaca
 
 
@@ -24,7 +33,7 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
         """`symbols` are written like `AAPL` or `AAPL/USD`."""
         super().__init__(config)
         self._tickers = {symbol: symbol.removesuffix("/USD") for symbol in symbols}
-        self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchTime": True}
+        self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchTime": True, "fetchActions": True}
         self.has |= {"fetchOrderBook": False, "fetchCurrencies": False}
         self.timeframes = {"1m": "1Min", "5m": "5Min", "15m": "15Min", "30m": "30Min", "1h": "1Hour", "1d": "1Day"}
         self.features["spot"]["fetchOHLCV"] = {"limit": PAGE}
@@ -60,12 +69,42 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
         rows = ((await self.marketPrivateGetV2StocksBars(query))["bars"] or {}).get(ticker, ())
         return [[self.parse8601(row["t"]) // step * step, *(float(row[name]) for name in "ohlcv")] for row in rows]
 
+    async def fetch_actions(self, symbols: Sequence[str], since: date) -> list[Announced]:
+        """Return the corporate actions from an ex-date on, also those that are only announced."""
+        named, found = {self._tickers[symbol]: symbol for symbol in symbols}, list[Announced]()
+        start, end = since - PROCESSED_WITHIN, local_date(self.milliseconds() * NS_PER_MS) + PROCESSED_WITHIN
+        query = {"symbols": ",".join(named), "start": str(start), "end": str(end), "limit": ACTIONS_PAGE}
+        while True:
+            page = await self.request("v1/corporate-actions", ["market", "private"], "GET", query)
+            found += (each for each in _announced(page["corporate_actions"], named) if each.ex_date >= since)
+            if page.get("next_page_token") in (None, "", query.get("page_token")):
+                return found
+            query = query | {"page_token": page["next_page_token"]}
+
     async def fetch_time(self) -> int | None:
         """Return the time of the last response in ms. The host of Alpaca's clock depends on the kind of key."""
-        date = parsedate_tz((self.last_response_headers or {}).get("Date", ""))
-        return mktime_tz(date) * 1000 if date else None
+        sent = parsedate_tz((self.last_response_headers or {}).get("Date", ""))
+        return mktime_tz(sent) * 1000 if sent else None
 
     async def _latest(self) -> dict[str, Row]:
         query = {"symbols": ",".join(self._tickers.values()), "feed": self.options["stocks"]}
         quotes = (await self.marketPrivateGetV2StocksQuotesLatest(query))["quotes"]
         return {symbol: quotes[ticker] for symbol, ticker in self._tickers.items() if ticker in quotes}
+
+
+def _announced(rows_by_kind: dict[str, list[Row]], symbols: dict[str, str]) -> Iterator[Announced]:
+    """Yield the actions of some symbols, given by ticker. Those in which a company only buys another are left out."""
+    for kind, rows in rows_by_kind.items():
+        for row in rows:
+            ticker = next(filter(None, map(row.get, _SUBJECTS)), "")
+            if ticker not in symbols:
+                continue
+            symbol, new = symbols[ticker], row.get("new_symbol") or ticker
+            day = date.fromisoformat(row.get("ex_date") or row.get("effective_date") or row["process_date"])
+            if kind == "cash_dividends":
+                yield Announced(symbol, day, "dividend", float(row["rate"]))
+            elif kind in ("forward_splits", "reverse_splits") and new == ticker:
+                yield Announced(symbol, day, "split", float(row["new_rate"]) / float(row["old_rate"]))
+            elif kind != "name_changes" or new != ticker:
+                name = kind.replace("_", " ").removesuffix("s")
+                yield Announced(symbol, day, printable(name if new == ticker else f"{name} (new symbol {new})"))

@@ -1,6 +1,7 @@
 """Market data of Interactive Brokers through ib_async and a running TWS or IB Gateway: bars and quotes.
 
-Trades are not published: IB gives them no ids, so after a repair a duplicate would look like a new trade.
+Trades are not published: IB gives them no ids, so after a repair a duplicate would look like a new trade. TWS lists
+no splits and no past dividends, so those of US stocks come from Yahoo.
 """
 
 from __future__ import annotations
@@ -8,11 +9,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from importlib.util import find_spec
+from pkgutil import resolve_name
 from typing import Any
 
 from quorum.connectors.extras import not_installed
 from quorum.connectors.feeds.bar_feed import Bars
 from quorum.connectors.feeds.ccxt_exchange import Traits, as_feed_error, interval_ns_of, together
+from quorum.connectors.feeds.corporate_actions import ActionGate
 from quorum.connectors.feeds.exchange import Job, Quotes
 from quorum.connectors.feeds.market_events import bar_of
 from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
@@ -30,6 +34,7 @@ UNSUBSCRIBED_CODES = (1101, 10182)
 MIN_SPAN_S = 120
 """Shortest span of history that IB accepts, in seconds."""
 CONNECT_S, TIME_REQUEST_S = 10.0, 2.0
+US_EXCHANGES = "SMART", "NYSE", "NASDAQ", "ISLAND", "ARCA", "AMEX", "BATS", "IEX"
 STALE_S = 60.0
 """Silence after which a stream can be found dead, unless `stale_s` is set."""
 
@@ -52,10 +57,16 @@ class InteractiveBrokers:
         self._interval_ns = interval_ns_of(settings.interval)
         self._watchdog = Watchdog(settings.publish, settings.stale_s or STALE_S)
         self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.publish]
+        tickers, self._unfollowed = _yahoo_tickers(settings)
+        self._gate = ActionGate("yahoo", tickers, has_adjusted_bars=True)
+        self.streams += self._gate.streams
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish events until canceled. Raises FeedError if the connection is lost."""
-        ib = self._api.IB()
+        while self._unfollowed:
+            key, why = self._unfollowed.popitem()
+            sink.alert(key, "warning", f"{key}: no splits or dividends are fetched, because {why}")
+        ib, sink = self._api.IB(), self._gate.before(sink, since)
         disconnected = asyncio.Event()
         ib.disconnectedEvent += disconnected.set
         ib.errorEvent += lambda _request, code, text, _contract: self._report_error(sink, code, text)
@@ -91,18 +102,36 @@ class InteractiveBrokers:
             sink.refuse(f"{self._name}: IB reports error {code}", text)
 
     def _jobs(self, ib: Any, contracts: dict[str, Any], lost: asyncio.Event, sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
-        settings = self._settings
+        settings, fed = self._settings, dict[str, Bars]()
         yield self._fail_on_disconnect(lost)
         for key, contract in contracts.items():
             watch = self._watchdog.watch(sink, key)
             if "bars" in settings.publish:
                 history = History(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
-                bars = Bars(history, key, key, sink, watch, settings.interval)
+                bars = fed[key] = Bars(history, key, key, sink, watch, settings.interval)
                 bars.resume(since.get((BarClosed, key)), int(settings.backfill_s * NS_PER_S))
                 yield bars.watch()
             if "quotes" in settings.publish:
                 yield _watch_quotes(ib, contract, key, sink, watch)
+        if self._gate.streams:
+            fetch = resolve_name(f"{__package__}.yahoo:fetch_actions")
+            yield self._gate.run(fetch, lambda key: key not in fed or fed[key].has_caught_up)
         yield self._watchdog.run(sink)
+
+
+def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the stocks' keys by Yahoo's ticker, and by key why Yahoo cannot be asked about the other stocks."""
+    keys, reasons = {}, {}
+    for key, contract in settings.contracts.items():
+        if contract.type != "stock":
+            continue
+        if contract.currency != "USD" or contract.exchange not in US_EXCHANGES:
+            reasons[key] = "it is not a US stock; list them as docs/corporate-actions.md shows"
+        elif not find_spec("yfinance"):
+            reasons[key] = not_installed("yfinance", "stocks")
+        else:
+            keys[contract.symbol.replace(" ", "-")] = key  # BRK B is BRK-B
+    return keys, reasons
 
 
 class History:

@@ -36,6 +36,15 @@ class Newest(NamedTuple):
     occurred_at: int
     """Unix time in ns."""
     id: str
+    price: float = 0.0
+    """See `price_of`."""
+
+
+def price_of(event: Event) -> float:
+    """Return the close of a bar, the middle of a quote, or 0 for any other event."""
+    if isinstance(event, QuoteTicked):
+        return (event.bid + event.ask) / 2
+    return event.close if isinstance(event, BarClosed) else 0.0
 
 
 Since = Mapping[Stream, Newest]

@@ -228,7 +228,7 @@ class IbFeed(FeedSettings, frozen=True, kw_only=True, tag="ib"):
 
 
 class ActionsFeed(FeedSettings, frozen=True, kw_only=True, tag="actions"):
-    """Corporate actions from a file that lists them in advance. Each is published when its ex-date begins."""
+    """Corporate actions from a file, for stocks whose feed has none. Each is published when its ex-date begins."""
 
     path: Name
     instrument: Name

@@ -6,18 +6,21 @@ Yahoo has no usable bid and ask. The last price stands for both, so a paper fill
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from datetime import UTC, datetime, timedelta
+from collections.abc import Iterator, Sequence
+from datetime import UTC, date, datetime, timedelta
+from itertools import pairwise
 from math import isnan
 from typing import Any
 
 import yfinance
 
+from quorum.connectors.feeds.corporate_actions import Announced
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.errors import FeedError
 
 Row = dict[str, Any]
+PRICES = "Open", "High", "Low", "Close"
 DAY_MS = 86_400_000
 MAX_PRICE_AGE_MS = 120_000
 """Age of the newest minute's beginning up to which the market counts as open."""
@@ -27,7 +30,7 @@ _Exchange: Any = ccxt.async_support.Exchange
 
 
 class YahooStocks(_Exchange):  # type: ignore[misc]
-    """Daily bars in today's shares, and last prices."""
+    """Daily bars as they were traded, last prices, and corporate actions."""
 
     def __init__(self, settings: ExchangeFeed) -> None:
         """The symbols are written like `AAPL/USD`. Raises FeedError if the settings ask for what Yahoo lacks."""
@@ -35,9 +38,9 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
             raise FeedError("exchange yahoo: needs `transport: rest`, and has only daily bars and quotes without depth")
         super().__init__({"id": "yahoo"})
         self._symbols, self.retry_at = settings.symbols, 0.0
-        self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchOrderBook": False, "fetchCurrencies": False}
+        self.has = {"fetchOHLCV": True, "fetchBidsAsks": True, "fetchActions": True}
+        self.has |= {"fetchOrderBook": False, "fetchCurrencies": False}
         self.timeframes, self.features = {"1d": "1d"}, {"spot": {"fetchOHLCV": {"limit": 10_000}}}
-        yfinance.config.debug.hide_exceptions = False
 
     async def fetch_markets(self, _params: object = None) -> list[Row]:
         """Return the stocks that have recent prices."""
@@ -45,14 +48,14 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
         return [
             stock | {"id": symbol, "symbol": symbol, "base": symbol.removesuffix("/USD")}
             for symbol in self._symbols
-            if await asyncio.to_thread(_candles, symbol, period="5d")
+            if _candles(await asyncio.to_thread(_history, symbol, period="5d"))
         ]
 
     async def fetch_bids_asks(self, symbols: Sequence[str]) -> dict[str, Row]:
         """Return the last price of each stock that is trading. Its size is the mean volume of the day's minutes."""
         found = {}
         for symbol in symbols:
-            minutes = await asyncio.to_thread(_candles, symbol, period="1d", interval="1m")
+            minutes = _candles(await asyncio.to_thread(_history, symbol, period="1d", interval="1m"))
             if minutes and minutes[-1][0] >= self.milliseconds() - MAX_PRICE_AGE_MS:
                 price, size = minutes[-1][4], sum(each[5] for each in minutes) / len(minutes)
                 found[symbol] = {"symbol": symbol, "bid": price, "ask": price, "bidVolume": size, "askVolume": size}
@@ -61,12 +64,62 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
     async def fetch_ohlcv(self, symbol: str, _timeframe: str, since: int, _limit: int) -> list[list[float]]:
         """Return all days from `since` on. A day starts at midnight UTC, as a downloaded one does."""
         start = datetime.fromtimestamp(since / 1000, UTC) - LONGEST_CLOSE
-        days = await asyncio.to_thread(_candles, symbol, start=f"{start:%Y-%m-%d}")
-        return [[at - at % DAY_MS, *rest] for at, *rest in days if at >= since]
+        days = await asyncio.to_thread(_history, symbol, start=f"{start:%Y-%m-%d}")
+        candles = _candles(days if self.options.get("adjustment") == "split" else _as_traded(days))
+        return [[at - at % DAY_MS, *rest] for at, *rest in candles if at >= since]
+
+    async def fetch_actions(self, symbols: Sequence[str], since: date) -> list[Announced]:
+        """See the function `fetch_actions`."""
+        return await fetch_actions(symbols, since)
 
 
-def _candles(symbol: str, **query: str) -> list[list[float]]:
-    """Return the opening time in ms, the four prices and the volume of each candle. Raises ccxt's errors."""
+async def fetch_actions(symbols: Sequence[str], since: date) -> list[Announced]:
+    """Return the splits and dividends from an ex-date on. Yahoo lists none ahead of its day. Raises ccxt's errors."""
+    found: list[Announced] = []
+    for symbol in symbols:
+        days = await asyncio.to_thread(_history, symbol, start=str(since - LONGEST_CLOSE))
+        found += (each for each in _announced(symbol, _as_traded(days)) if each.ex_date >= since)
+    return found
+
+
+def _announced(symbol: str, days: Sequence[Row]) -> Iterator[Announced]:
+    """Yield the actions of these days. Yahoo has dividends that are a hundred times too large, which no price shows."""
+    includes_gains = all(day["Dividends"] >= day.get("Capital Gains", 0) for day in days)  # as for some funds
+    for before, day in pairwise(days):
+        if ratio := day["Stock Splits"]:
+            yield Announced(symbol, day["at"].date(), "split", ratio)
+        if paid := day["Dividends"] + (0 if includes_gains else day["Capital Gains"]):
+            close = before["Close"] / (ratio or 1)
+            is_real = paid <= close / 10 or close - day["Low"] >= paid / 4
+            yield Announced(symbol, day["at"].date(), "dividend" if is_real else "implausible dividend", _rounded(paid))
+
+
+def _as_traded(days: Sequence[Row]) -> list[Row]:
+    """Undo Yahoo's division of earlier prices and dividends by every split up to today."""
+    traded, shares = [], 1.0
+    for day in reversed(days):
+        amounts = {name: day[name] * shares for name in (*PRICES, "Dividends", "Capital Gains") if name in day}
+        traded.append(day | amounts | {"Volume": day["Volume"] / shares})
+        shares *= day["Stock Splits"] or 1
+    return traded[::-1]
+
+
+def _candles(rows: Sequence[Row]) -> list[list[float]]:
+    """Return the opening time in ms, the four prices and the volume of each row that has prices."""
+    return [
+        [int(row["at"].timestamp()) * 1000, *(_rounded(row[name]) for name in PRICES), row["Volume"]]
+        for row in rows
+        if not any(isnan(row[name]) for name in PRICES)
+    ]
+
+
+def _rounded(amount: float) -> float:
+    return float(f"{amount:.7g}")  # Yahoo's are 32-bit floats
+
+
+def _history(symbol: str, **query: str) -> list[Row]:
+    """Return the rows of yfinance's table, each with its local time as `at`. Raises ccxt's errors."""
+    yfinance.config.debug.hide_exceptions = False
     try:
         table = yfinance.Ticker(symbol.removesuffix("/USD")).history(auto_adjust=False, **query)
     except yfinance.exceptions.YFTickerMissingError:
@@ -75,9 +128,4 @@ def _candles(symbol: str, **query: str) -> list[list[float]]:
         raise ccxt.RateLimitExceeded(str(error)) from None
     except Exception as error:  # noqa: BLE001 - yfinance passes on those of its HTTP client and its parser
         raise ccxt.NetworkError(str(error)) from None
-    rows = table[["Open", "High", "Low", "Close", "Volume"]].itertuples()
-    return [
-        [int(at.timestamp()) * 1000, *(float(f"{price:.7g}") for price in prices), volume]  # they are 32-bit floats
-        for at, *prices, volume in rows
-        if not any(map(isnan, prices))
-    ]
+    return [row | {"at": at} for at, row in zip(table.index, table.to_dict("records"), strict=True)]

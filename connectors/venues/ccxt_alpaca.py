@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from contextlib import suppress
 from decimal import Decimal
 from functools import partial
@@ -10,14 +11,17 @@ from typing import ClassVar
 import ccxt
 from msgspec.structs import replace
 
+from quorum.connectors.venues.ccxt_client import exact
 from quorum.connectors.venues.ccxt_table import Call, TableVenue
 from quorum.connectors.venues.ccxt_venue import Row
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import Access, Market, OrderReport, Placement
+from quorum.schemas.venue import Access, Holdings, Market, OrderReport, Placement
 
 _ORDER: Row = {"symbol": "$symbol", "client_order_id": "$id", "side": "$side", "qty": "$quantity", "type": "$type"}
 _ORDER |= {"limit_price": "$limit", "stop_price": "$trigger", "time_in_force": "$time_in_force"}
 _ORDER |= {"position_intent": "$intent"}
+MAX_REPLACEMENTS = 4
+"""Most replacements of one order that are followed. Each costs a request."""
 _FILLS = {"activity_type": "FILL", "after": "$after", "direction": "asc", "page_size": 100}
 
 
@@ -57,14 +61,14 @@ class AlpacaVenue(TableVenue):
         "balance": {"currency": "currency", "total": "cash"},
         "position": {"quantity": "qty", "side": "side"},
     }
-    WORDS: ClassVar = {"post_only": None, "open": "opg", "close": "cls"}
+    WORDS: ClassVar = {"post_only": None, "ioc": "day", "open": "opg", "close": "cls"}
     MEANINGS: ClassVar = {
         "buy": ["buy", "long"],
         "sell": ["sell", "sell_short", "short"],
         "open": [
             *("new", "accepted", "pending_new", "accepted_for_bidding", "held", "partially_filled", "stopped"),
             *("done_for_day", "calculated", "pending_cancel", "pending_replace"),
-        ],  # not `replaced` or `suspended`: a person must look at such a stop
+        ],  # not `suspended`: a person must look at such a stop
         "filled": ["filled"],
         "canceled": ["canceled"],
         "expired": ["expired"],
@@ -80,6 +84,21 @@ class AlpacaVenue(TableVenue):
         "insufficient (qty|buying power|day trading)|position intent mismatch": ccxt.InsufficientFunds,
         r'"code": ?40310\d+': ccxt.InvalidOrder,
     }
+    REFUSALS: ClassVar[Mapping[str, str]] = dict.fromkeys(
+        ("cannot be sold short", "not allowed to short", "pattern day trading", "restricted to liquidation"),
+        "forbidden",
+    )
+    _buying_power: Decimal | None = None
+
+    def holdings(self) -> Holdings:
+        return replace(super().holdings(), buying_power=self._buying_power)
+
+    def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:
+        """Also note the buying power. What exceeds Regulation T's is lent only until the close."""
+        (account,) = self._rows("balances")
+        stated = (account.get(name) for name in ("buying_power", "regt_buying_power"))
+        self._buying_power = min((max(exact(each), Decimal(0)) for each in stated if each is not None), default=None)
+        return {self._field(account, "balance", "currency"): self._number(account, "balance", "total")}, {}
 
     def _configure(self) -> None:
         request = self.exchange.request
@@ -108,6 +127,22 @@ class AlpacaVenue(TableVenue):
         legs = filter(None, self._rows("legs", name, number=found.venue_order))
         return next((replace(self._report(name, leg), id=placement.id) for leg in legs), None)
 
+    def _report(self, instrument: str, row: Row) -> OrderReport:
+        """Report the newest version of an order under its first client id. At a split, Alpaca replaces both ids."""
+        first, newest = self._follow(instrument, row, "replaces"), self._follow(instrument, row, "replaced_by")
+        return super()._report(instrument, newest | {"client_order_id": first["client_order_id"]})
+
+    def _follow(self, instrument: str, row: Row, link: str) -> Row:
+        """Return the order at the end of a chain of replacements."""
+        for _ in range(MAX_REPLACEMENTS):
+            if not row.get(link):
+                break
+            try:
+                (row,) = self._rows("order", instrument, number=row[link])
+            except ccxt.OrderNotFound:  # which must not pass for the end of the order that was asked for
+                break
+        return row
+
     def _load_markets(self) -> None:
         self._listings = {
             each.id: dict.fromkeys(("id", "symbol", "base"), each.id.partition("@")[0]) | {"spot": True, "quote": "USD"}
@@ -130,6 +165,7 @@ class AlpacaVenue(TableVenue):
             lot_size=Decimal(1),
             tick_size=Decimal("0.01"),
             lookup_s=self.LOOKUP_S,
+            has_ioc=False,  # it is enabled only on request
             has_auctions=True,
             has_unique_ids=True,
             reuses_ids=True,  # its guide to errors asks for a unique id only among active orders

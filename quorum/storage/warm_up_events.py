@@ -25,7 +25,7 @@ from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS, MAX_BLOB_BYTES, MAX_ITEMS
 from quorum.strategies.host.host import Host
 from quorum.strategies.host.loading import Load, load_file
-from quorum.strategies.host.warm_up import learned
+from quorum.strategies.host.warm_up import in_latest_shares, learned
 
 MAX_CANDLES = 4_000
 """Most bars that fit into a record with all their fields."""
@@ -65,11 +65,13 @@ class History:
     ) -> list[HistoryGiven]:
         """Return one event per instrument that has bars. `found` are the `bar_tables` of `frames`.
 
-        Raises ValueError if an indicator fails on them.
+        They are in the shares after the `actions`. Raises ValueError if an indicator fails on them.
         """
         book, names = self._book, [*self._chart.series, *self._chart.figures]
         published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
         names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])]
+        own = [[each for each in actions if each.key == instrument.id] for instrument in book.instruments]
+        interval_ns = book.features.bar_s * NS_PER_S
         events = [
             HistoryGiven(
                 id=f"{book.name}/history/{instrument.id}/{int(bars[-1, 0])}",
@@ -78,8 +80,9 @@ class History:
                 observed_at=now,
                 operator=operator,
                 instrument=instrument.id,
-                interval_ns=book.features.bar_s * NS_PER_S,
-                bars=tuple(map(self._bar, bars[-self._sent :, 1:].tolist())),
+                interval_ns=interval_ns,
+                adjusted_until=min(now, max([(int(bars[-1, 0]) + 1) * interval_ns, *(x.occurred_at for x in own[k])])),
+                bars=tuple(map(self._bar, less_dividends(bars[-self._sent :, 1:], own[k], interval_ns).tolist())),
                 readings=tuple(x for name in names for x in readings_in(published, name, k, instrument.id, now))[
                     :MAX_ITEMS
                 ],
@@ -100,6 +103,20 @@ class History:
         first, high, low, close, volume, opened_s = values
         bar = PastBar(high=high, low=low, close=close)
         return replace(bar, open=first, volume=volume, opened_at=int(opened_s) * NS_PER_S) if self._has_candles else bar
+
+
+def less_dividends(bars: Floats, actions: Sequence[ActionTaken], interval_ns: int) -> Floats:
+    """Return an instrument's bars as a book remembers them: each dividend scales the prices before it down.
+
+    The columns are open, high, low, close, volume and opening time in s, in the shares after all the `actions`.
+    """
+    scaled, opened_s = bars.copy(), bars[:, 5]
+    for each in in_latest_shares(actions):
+        # By a bar's middle, because a day's bar may begin some hours before or after the local midnight.
+        count = int(opened_s.searchsorted((each.occurred_at - interval_ns // 2) / NS_PER_S))
+        if each.action == "dividend" and count and each.per_share < (close := bars[count - 1, 3]):
+            scaled[:count, :4] *= 1 - each.per_share / close
+    return scaled
 
 
 def end_of(history: HistoryGiven) -> int:

@@ -224,6 +224,11 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
     """State of an own rule's indicators after the history of all instruments. Only the last event has it."""
     readings: Annotated[tuple[Reading, ...], FEW] = ()
     """The latest number of each series that the book's questions show."""
+    adjusted_until: TimeOrZero = 0
+    """The bars are adjusted for corporate actions up to this time, and the book applies the later ones.
+
+    0 stands for the start of the book.
+    """
 
 
 class BacklogFound(Event, frozen=True, kw_only=True):

@@ -1,4 +1,7 @@
-"""Publishes the corporate actions that a file lists, each at local midnight before its ex-date."""
+"""Publishes the corporate actions that a file lists, each at local midnight before its ex-date.
+
+Feeds of US stocks fetch their own. This is for other markets, and for an action that their source lacks.
+"""
 
 from __future__ import annotations
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import date
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 
 from quorum.connectors.feeds.ccxt_exchange import make_venue
 from quorum.connectors.feeds.from_instruments import implied_feeds
+from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.base import NS_PER_S
 from quorum.storage.book.files import load_book
 from quorum.streams.ops.feed_history import history_ends, venue_histories
@@ -67,3 +69,25 @@ def test_on_friday_morning_it_gets_each_finished_day_once_and_the_last_price(
     assert (quote.key, quote.bid, quote.ask) == ("SPY/USD@yahoo", 54, 54)
     now_s += 600  # no trade since, as when the market is closed
     assert asyncio.run(make_venue(feeds["yahoo"]).fetch_bids_asks(["SPY/USD"])) == {}
+
+
+def test_live_bars_and_dividends_are_those_that_were_traded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    events = {
+        "dividends": {"a": {"amount": 1, "date": OPENS[1]}, "b": {"amount": 40, "date": OPENS[4]}},
+        "splits": {"c": {"date": OPENS[3], "numerator": 4, "denominator": 1, "splitRatio": "4:1"}},
+    }
+    serve_yahoo(monkeypatch, tmp_path, {"chart": {"result": [CHART | {"events": events}], "error": None}})
+    venue = make_venue(ExchangeFeed(exchange="yahoo", symbols=("A/USD",), publish=("bars",), transport="rest"))
+    assert [row[4] for row in asyncio.run(venue.fetch_ohlcv("A/USD", "1d", OPENS[0] // 86_400 * 86_400_000, 9))] == [
+        200,
+        204,
+        208,
+        53,
+        54,
+    ]
+    listed = asyncio.run(venue.fetch_actions(["A/USD"], date(2024, 4, 1)))
+    assert [(x.ex_date.day, *x[2:]) for x in listed] == [
+        (2, "dividend", 4),
+        (4, "split", 4),
+        (5, "implausible dividend", 40),
+    ]

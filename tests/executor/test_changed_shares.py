@@ -13,6 +13,7 @@ from quorum.agents.executor.state import Inventory
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
@@ -47,7 +48,7 @@ class Stock(World):
         self.run(15)
         assert self.position() == shares
 
-    def split(self, ratio: str, stop: str = "adjusted", step: str = "1") -> None:
+    def split(self, ratio: str, stop: str = "adjusted", step: str = "1", *, is_seen: bool = True) -> None:
         """Change shares, stop and price at once. Less than `step` is paid out."""
         engine, factor = self.engine, D(ratio)
         self.split_at = engine.clock() - NS_PER_S
@@ -65,7 +66,8 @@ class Stock(World):
         price = (100 / factor).quantize(CENT)
         engine.set_price(AAA, price)
         engine.submit(replacements)
-        self.tell(TradeTicked, AAA, price=float(price), size=1.0)
+        if is_seen:
+            self.tell(TradeTicked, AAA, price=float(price), size=1.0)
 
     def book_late(self, ratio: str) -> None:
         self.tell(ActionTaken, AAA, self.engine.clock() - self.split_at, action="split", per_share=float(ratio))
@@ -173,6 +175,36 @@ def test_a_listed_split_restates_the_stop_even_after_the_halt(
     assert (case.problem(), len(case.written(DifferenceFound))) == ("", is_late)
     left = case.kill()
     assert (case.at_venue(), left.books, bool(left.others)) == ((held - new_shares, []), (), held != new_shares)
+
+
+@every_broker
+@pytest.mark.parametrize("feed_is_first", [False, True])
+@pytest.mark.parametrize(
+    ("ratio", "stop", "price"), [("4", "adjusted", 22), ("0.5", "adjusted", 170), ("4", "untouched", 25)]
+)
+def test_a_stop_that_sold_new_shares_during_a_downtime_is_booked_after_the_split(
+    broker: str, feed_is_first: bool, ratio: str, stop: str, price: int
+) -> None:
+    case = Stock(broker)
+    case.advance(3600)
+    case.split(ratio, stop, is_seen=False)
+    case.engine.set_price(AAA, D(price))
+    case.advance(3600)
+    case.restart()
+    case.run(0 if feed_is_first else 30, 2)
+    case.book_late(ratio)
+    assert (case.position(), case.at_venue(), case.written(DifferenceFound)) == (0, (0, []), [])
+    assert sum(each.quantity * each.price for each in case.written(OrderFilled)[1:]) == 10 * D(ratio) * price
+    assert not case.desk.breakers.constraints
+
+
+def test_a_stop_that_a_crash_has_filled_during_a_downtime_waits_only_a_minute_for_a_split() -> None:
+    case = Stock()
+    case.engine.set_price(AAA, D(50))
+    case.advance(3600)
+    case.restart()
+    case.run(80, 2)
+    assert (case.position(), case.written(DifferenceFound)) == (0, [])
 
 
 def test_after_a_write_off_the_shares_are_the_owners_and_the_book_trades_again() -> None:

@@ -16,6 +16,7 @@ from quorum.schemas.events.control import HistoryGiven, PastBar, Reading
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.lessons import LessonProposed, Sample
+from quorum.schemas.events.operations import BookValue, JournalProcessed, PositionValue
 from quorum.schemas.events.parts import (
     AccountPart,
     CandlesPart,
@@ -66,6 +67,8 @@ PARTS: dict[type[Record], tuple[type[Record], str, int | None]] = {
     Target: (TargetsStated, "targets", 0),
     Leg: (Target, "legs", 0),
     Levels: (Leg, "levels", None),
+    BookValue: (JournalProcessed, "valuation", None),
+    PositionValue: (BookValue, "positions", 0),
     EntryCap: (EntryChecked, "caps", 0),
 }
 """Location of each part in a golden event: the record that has it, field and, in a list, index."""
@@ -129,7 +132,7 @@ NUMBERS = {
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
         InstructionPart.sample ActionApplied.factor
         PricePart.texts_left_out TextPart.retellings TermsPart.opens_in_min
-        ReturnsPart.peers
+        ReturnsPart.peers BookValue.stale_count
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed JournalProcessed.working_orders SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
@@ -158,14 +161,14 @@ NUMBERS = {
         BacklogFound.until BookMoved.last_at""",
     "time or zero": """
         Target.until TargetsStated.bar_end HaltRequested.until
-        PastBar.opened_at ValuePart.about TermsPart.asked_at
+        HistoryGiven.adjusted_until PastBar.opened_at ValuePart.about TermsPart.asked_at
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
-        ExecutorReported.counted_at
+        ExecutorReported.counted_at BookValue.priced_at BookValue.opens_at PositionValue.priced_at
         NoticeQueued.expires_at""",
     "any": """
-        PositionWanted.position
+        PositionWanted.position PositionValue.price
         Leg.size EntryCap.notional CheckRequested.notional CheckRequested.stop_price
         FigurePart.value FigurePart.year_before
         Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
@@ -181,7 +184,7 @@ NUMBERS = {
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
         EquityMarked.equity EquityMarked.cash EquityMarked.unrealised_pnl EquityMarked.realised_pnl
-        EquityMarked.fees""",
+        EquityMarked.fees BookValue.equity BookValue.profit PositionValue.unrealised_pnl""",
 }
 BAD_NUMBERS = {
     "price or zero": ("-0.5", "100000000000000"),

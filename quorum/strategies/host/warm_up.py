@@ -28,7 +28,7 @@ def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTak
     if inputs.rows and past.inputs.rows:
         past.inputs.rows.most = inputs.rows.most
     try:
-        deque(past.play(frames, [*_in_latest_shares(actions)][::-1]), 0)
+        deque(past.play(frames, [*in_latest_shares(actions)][::-1]), 0)
         deque(past.wait_until(now), 0)
     except QuorumError:
         raise
@@ -42,7 +42,7 @@ def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTak
     return saved
 
 
-def _in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
+def in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
     """Yield all actions but splits, the latest first, with their amounts per share from after all the splits."""
     shares: dict[str, float] = {}
     for each in reversed(actions):

@@ -123,7 +123,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym \
-	    --extra fast --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	    --extra fast --extra telegram --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --extra boost --extra stocks --extra news --group crosscheck --constraints requirements/dev.lock \
 	    --output-file tests/crosscheck/requirements.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
@@ -143,7 +143,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file benchmarks/peers/ports.lock
 	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
 
-# The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
+# The image's extras. It leaves out `local` (large), `postgres` and `telegram` (LGPL) and those for research.
 EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib --extra news
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.

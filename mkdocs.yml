@@ -57,6 +57,7 @@ nav:
           - training.md
       - Live:
           - paper.md
+          - phone.md
           - live.md
           - control.md
           - venues.md

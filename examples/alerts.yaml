@@ -6,7 +6,7 @@
 channels:
   team: {kind: apprise, url_env: QUORUM_ALERT_SLACK_URL}         # https://hooks.slack.com/services/...
   # pager: {kind: apprise, url_env: QUORUM_ALERT_PAGERDUTY_URL}  # pagerduty://INTEGRATION_KEY@API_KEY
-  # phone: {kind: apprise, url_env: QUORUM_ALERT_TELEGRAM_URL}   # tgram://BOT_TOKEN/CHAT_ID, or any other Apprise URL
+  # phone: {kind: telegram, users: {ann: 123456789}}             # also takes commands: docs/phone.md
   # aws: {kind: sns, topic: "arn:aws:sns:eu-west-1:123456789012:quorum-alerts"}
   # mine: {kind: webhook, url_env: QUORUM_ALERT_WEBHOOK_URL, secret_env: QUORUM_ALERT_WEBHOOK_SECRET}
 
@@ -15,12 +15,12 @@ routes:
     quiet: {between: "22:00-07:00", zone: Europe/Berlin}
   - to: [team]                                  # a waiting trade would lapse by morning
     kinds: [confirmation]
+  # - to: [phone]
+  #   kinds: [fill, summary]
   # - to: [pager]
   #   min_severity: critical
   #   books: [btc]
 
 # heartbeat_env: QUORUM_ALERT_HEARTBEAT_URL     # an outside monitor notices if this worker dies
 
-# links:                                        # answer waiting trades from a phone
-#   url: https://trades.example.com
-#   channels: [phone]
+# summary: {at: "16:30", zone: America/New_York}

@@ -114,7 +114,7 @@ _FILLS = Topic(
         placements.RequestCopied,
     ),
     written_by=("venue",),
-    read_by=("sequencer", "venue"),
+    read_by=("sequencer", "venue", "alerts"),
     is_input=True,
 )
 """Real money. The paper executor has a topic of its own for the same events, so its user cannot affect a real book."""
@@ -231,7 +231,9 @@ TOPICS: tuple[Topic, ...] = (
         is_input=True,
     ),
     _FILLS,
-    msgspec.structs.replace(_FILLS, name="paper-fills", written_by=("executor",), read_by=("sequencer", "executor")),
+    msgspec.structs.replace(
+        _FILLS, name="paper-fills", written_by=("executor",), read_by=("sequencer", "executor", "alerts")
+    ),
     Topic(
         name="control",
         events=(
@@ -260,7 +262,7 @@ TOPICS: tuple[Topic, ...] = (
             rollout.DemotionRequested,
         ),
         written_by=("operator",),
-        read_by=("sequencer", "venue"),
+        read_by=("sequencer", "venue", "alerts"),
         partitions=1,
         is_input=True,
     ),
@@ -304,6 +306,7 @@ TOPICS: tuple[Topic, ...] = (
         name="proposals",
         events=(decisions.TradeProposed, weights.WeightsWanted, weights.IncreasesProposed, decisions.StopProposed),
         written_by=("desk",),
+        read_by=("alerts",),
     ),
     Topic(
         name="risk-decisions",
@@ -330,7 +333,7 @@ TOPICS: tuple[Topic, ...] = (
         name="orders",
         events=(execution.OrderRequested, execution.CancelRequested, execution.ReleaseRequested, actions.ActionApplied),
         written_by=("desk",),
-        read_by=("executor", "venue"),
+        read_by=("executor", "venue", "alerts"),
     ),
     Topic(
         name="portfolio",
@@ -412,6 +415,7 @@ TOPICS: tuple[Topic, ...] = (
         name="dead-letters",
         events=(operations.RecordRefused,),
         written_by=("sequencer", "gateway", "desk"),
+        read_by=("alerts",),
         key="instrument",
         partitions=1,
         retention_days=365,

@@ -62,8 +62,6 @@ class EventLog(ABC):
 
     where: str
     """Name of the place in messages."""
-    namespace = ""
-    """Tells this log from others in the same place."""
     errors: tuple[type[Exception], ...] = (LogError,)
 
     @abstractmethod

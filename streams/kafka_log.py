@@ -49,7 +49,7 @@ class KafkaLog(EventLog):
     errors = (KafkaError, KafkaException)
 
     def __init__(self, kafka: Kafka) -> None:
-        self.kafka, self.namespace, self.where = kafka, kafka.namespace, f"Kafka at {kafka.bootstrap}"
+        self.kafka, self.where = kafka, f"Kafka at {kafka.bootstrap}"
 
     def deployment(self) -> str:
         return deployment(self.kafka)

@@ -6,7 +6,6 @@ import logging
 import re
 
 from apprise import Apprise, AppriseAsset, NotifyBase, NotifyFormat, NotifyType, OverflowMode
-from apprise.plugins.discord import NotifyDiscord
 from apprise.plugins.pagerduty import NotifyPagerDuty, PagerDutyAction
 
 from quorum.connectors.alerts.message import Message, without_markup
@@ -18,7 +17,6 @@ _TYPES = {"info": NotifyType.INFO, "warning": NotifyType.WARNING, "critical": No
 _QUOTING_LOGGERS = ("apprise", "oauthlib", "requests_oauthlib", "urllib3")
 """They quote tokens, topics and paths, even in warnings. Our formatter recognizes only the whole URL."""
 _STATUS = re.compile(r"\berror=(\d{3})\b")
-_SUPPRESS_EMBEDS = 4
 
 
 class AppriseChannel:
@@ -34,8 +32,6 @@ class AppriseChannel:
         service.socket_read_timeout = max(service.socket_read_timeout, TIMEOUT_S)
         if service.overflow_mode == OverflowMode.UPSTREAM:  # a message that is too long would be refused forever
             service.overflow_mode = OverflowMode.SPLIT
-        if isinstance(service, NotifyDiscord):  # or it would fetch the link to show a preview
-            service.flags = (service.flags or 0) | _SUPPRESS_EMBEDS
         if isinstance(service, NotifyPagerDuty):  # one event per notice, and a success resolves the incident
             service.overflow_mode, service.action = OverflowMode.TRUNCATE, PagerDutyAction.MAP
 
@@ -43,8 +39,8 @@ class AppriseChannel:
         """Send a message. Raises DeliveryError unless the service accepts it."""
         notice, service = message.notice, self._service
         if isinstance(service, NotifyPagerDuty):
-            service.dedup, service.click = notice.incident or notice.id, message.link
-        body = message._replace(body=without_markup(message.body)).plain
+            service.dedup = notice.incident or notice.id
+        body = without_markup(message.body)
         kind = NotifyType.SUCCESS if notice.resolves else _TYPES[notice.severity]
         with Apprise(service).notify(body, without_markup(message.title), kind, NotifyFormat.TEXT) as result:
             if result:

@@ -1,4 +1,4 @@
-"""Opens the channels. Apprise serves all but SNS and the signed webhook, which drop duplicates by the notice's id."""
+"""Opens the channels. Apprise serves all but a Telegram bot, SNS and the signed webhook."""
 
 from __future__ import annotations
 
@@ -37,6 +37,10 @@ def open_channel(settings: routes.AnyChannel) -> Channel:
             from quorum.connectors.alerts.apprise_channel import AppriseChannel  # noqa: PLC0415 - slow to import
 
             return AppriseChannel(settings.url_env)
+        case routes.Telegram():
+            from quorum.connectors.alerts.telegram_bot import TelegramBot  # noqa: PLC0415 - an optional dependency
+
+            return partial(TelegramBot(settings.token_env).alert, settings.alerts_chat)
         case routes.Sns():
             return partial(_sns, SnsTopic(settings.topic), is_fifo=settings.topic.endswith(".fifo"))
         case routes.Webhook():
@@ -49,7 +53,7 @@ def _sns(topic: SnsTopic, message: Message, *, is_fifo: bool) -> None:
     attributes = {"id": notice.id, "kind": notice.kind, "severity": notice.severity}
     topic.publish(
         Subject=message.title.encode("ascii", "replace").decode()[:99],
-        Message=f"{message.title}\n{message.plain}",  # an SMS has no subject
+        Message=f"{message.title}\n{message.body}",  # an SMS has no subject
         MessageAttributes={name: {"DataType": "String", "StringValue": value} for name, value in attributes.items()},
         **({"MessageGroupId": "quorum", "MessageDeduplicationId": notice.id} if is_fifo else {}),
     )
@@ -59,7 +63,7 @@ def _webhook(url: str, secret: str, message: Message) -> None:
     notice = message.notice
     names = ("id", "kind", "severity", "book", "occurred_at", "incident", "resolves")
     fields = {name: getattr(notice, name) for name in names}
-    body = msgspec.json.encode(fields | {"title": message.title, "text": message.body, "link": message.link})
+    body = msgspec.json.encode(fields | {"title": message.title, "text": message.body})
     timestamp = str(int(time.time()))
     signed = {TIMESTAMP: timestamp, SIGNATURE: sign(secret, timestamp, body)} if secret else {}
     request(url, body, {"Idempotency-Key": notice.id, **signed})

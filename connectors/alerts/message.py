@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import NamedTuple
 from unicodedata import category, normalize
 
@@ -28,6 +29,8 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "broker": ("Kafka cannot be used", "runbook/no-kafka"),
     "disk": ("the log cannot be written", "paper"),
     "channel": ("alerts are not delivered", "operations"),
+    "fill": ("a fill", ""),
+    "summary": ("daily summary", ""),
     "other": ("alert", ""),
 }
 """Headline of each kind of alert, and the page in docs/ that says what to do."""
@@ -44,26 +47,23 @@ _LOOK_ALIKES = str.maketrans("`*\\<>(~|_#", "'\u2217\u2216\u2039\u203a\uff08\u22
 
 
 class Message(NamedTuple):
-    """An alert in plain text. Only `link` may be shown as a link."""
+    """An alert in plain text."""
 
     notice: NoticeQueued
     title: str
     body: str
-    link: str = ""
-
-    @property
-    def plain(self) -> str:
-        """The body and the link."""
-        return f"{self.body}\nConfirm or decline: {self.link}" if self.link else self.body
+    confirmation: str = ""
+    """Id of the trade that waits for an answer, unless it has lapsed."""
 
 
-def message_of(notice: NoticeQueued, now: int, link: str = "", *, is_repeat: bool = False) -> Message:
-    """Return the message for a notice that is sent at `now`. A trade that has lapsed by then gets no link."""
+def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Message:
+    """Return the message for a notice that is sent at `now`."""
     headline, page = KINDS[notice.kind]
     label = "resolved" if notice.resolves else notice.severity
-    lines = [defused(notice.text), f"Time: {moment(notice.occurred_at)} UTC"]
+    texts = notice.text.splitlines() if notice.kind == "summary" else [notice.text]
+    lines = [*map(defused, texts), f"Time: {moment(notice.occurred_at)} UTC"]
     if 0 < notice.expires_at <= now:
-        headline, link = "a trade waited for you", ""
+        headline = "a trade waited for you"
         lines.append(f"It lapsed at {moment(notice.expires_at)} UTC, unless someone answered before.")
     elif notice.expires_at:
         lines.append(f"It lapses at {moment(notice.expires_at)} UTC.")
@@ -71,7 +71,14 @@ def message_of(notice: NoticeQueued, now: int, link: str = "", *, is_repeat: boo
         lines.append(f"What to do: docs/{page}.md")
     if is_repeat:
         lines.append(REPEAT)
-    return Message(notice, f"[{label}] {defused(notice.book)[:64] or 'Quorum'}: {headline}", "\n".join(lines), link)
+    title = f"[{label}] {defused(notice.book)[:64] or 'Quorum'}: {headline}"
+    return Message(notice, title, "\n".join(lines), notice.cause if notice.expires_at > now else "")
+
+
+def fitted(lines: Sequence[str], max_chars: int) -> str:
+    """Join lines. If they are too long, end after the last whole one that fits, and say so."""
+    text, note = "\n".join(lines), "\n… quorum status shows the rest"
+    return text if len(text) <= max_chars else text[: max_chars - len(note)].rsplit("\n", 1)[0] + note
 
 
 def without_markup(text: str) -> str:

@@ -7,7 +7,8 @@ named, and the file cannot choose the host that a secret is sent to.
 from __future__ import annotations
 
 import re
-from datetime import datetime
+from datetime import datetime, time, timedelta
+from itertools import count
 from pathlib import Path
 from typing import Annotated, get_args
 
@@ -15,17 +16,21 @@ import msgspec
 from msgspec import Meta
 
 from quorum.connectors.files.strict_yaml import InvalidFileError, read_yaml
-from quorum.connectors.keys import origin_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.settings import Section
-from quorum.schemas.errors import QuorumError, SecretError
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.fields import MAX_ITEMS
 from quorum.schemas.zones import zone_of
 
 Variable = Annotated[str, Meta(pattern=r"^QUORUM_ALERT_[A-Z0-9_]{1,100}\Z")]
 ChannelName = Annotated[str, Meta(pattern=r"^[a-z][a-z0-9-]{0,39}\Z")]
-_SPAN = re.compile(r"((?:[01]\d|2[0-3]):[0-5]\d)-((?:[01]\d|2[0-3]):[0-5]\d)")
+OperatorName = Annotated[str, Meta(pattern=r"^[\w.-]{1,64}\Z")]
+TELEGRAM_ENV = "QUORUM_ALERT_TELEGRAM_TOKEN"
+REPORTS: tuple[NoticeKind, ...] = ("fill", "summary")
+"""Kinds that tell of ordinary trading. Their severity is always `info`."""
+_TIME = r"(?:[01]\d|2[0-3]):[0-5]\d"
+_SPAN = re.compile(f"({_TIME})-({_TIME})")
 _RANK = {severity: rank for rank, severity in enumerate(get_args(Severity))}
 
 
@@ -52,7 +57,28 @@ class Webhook(ChannelSettings, frozen=True, kw_only=True, tag="webhook"):
     secret_env: Variable | None = None
 
 
-AnyChannel = Apprise | Sns | Webhook
+class Telegram(ChannelSettings, frozen=True, kw_only=True, tag="telegram"):
+    """A Telegram bot that sends alerts, and takes commands from its users."""
+
+    users: Annotated[dict[OperatorName, Annotated[int, Meta(gt=0)]], Meta(min_length=1)]
+    """Telegram's id of each user, by the name under which their commands are journaled."""
+    chat: int | None = None
+    token_env: Variable = TELEGRAM_ENV
+
+    def __post_init__(self) -> None:
+        """Reject a user with two names, and several users without a chat."""
+        if len(set(self.users.values())) < len(self.users):
+            raise ValueError("`users` has one id under two names; remove one")
+        if len(self.users) > 1 and not self.chat:
+            raise ValueError("with several `users`, set `chat` to the id of the group or user that gets the alerts")
+
+    @property
+    def alerts_chat(self) -> int:
+        """The chat that gets the alerts."""
+        return self.chat or next(iter(self.users.values()))
+
+
+AnyChannel = Apprise | Sns | Telegram | Webhook
 
 
 class QuietHours(Section, frozen=True, kw_only=True):
@@ -81,6 +107,7 @@ class Route(Section, frozen=True, kw_only=True):
     to: Annotated[tuple[str, ...], Meta(min_length=1)]
     min_severity: Severity = "warning"
     kinds: tuple[NoticeKind, ...] = ()
+    """`fill` and `summary` match if they are named here, whatever `min_severity` is."""
     books: tuple[str, ...] = ()
     """Alerts about the whole cluster match every list of books."""
     quiet: QuietHours | None = None
@@ -88,32 +115,30 @@ class Route(Section, frozen=True, kw_only=True):
     def matches(self, notice: NoticeQueued) -> bool:
         """Return whether a notice passes the filters."""
         return (
-            _RANK[notice.severity] >= _RANK[self.min_severity]
+            (_RANK[notice.severity] >= _RANK[self.min_severity] or (notice.kind in REPORTS and bool(self.kinds)))
             and (not self.kinds or notice.kind in self.kinds)
             and (not self.books or not notice.book or notice.book in self.books)
         )
 
 
-class LinkSettings(Section, frozen=True, kw_only=True):
-    """Links through which a waiting trade is confirmed or declined."""
+class SummaryTime(Section, frozen=True, kw_only=True):
+    """The local time of the daily summary."""
 
-    url: str
-    """Address at which phones reach the server below, through a proxy that adds TLS."""
-    channels: Annotated[tuple[str, ...], Meta(min_length=1)]
-    """Channels whose readers may answer trades. Others get no link."""
-    secret_env: Variable = "QUORUM_ALERT_LINK_SECRET"  # noqa: S105 - the variable's name
-    operator: Annotated[str, Meta(pattern=r"^[\w.-]{1,64}\Z")] = "phone"
-    host: str = "127.0.0.1"
-    port: Annotated[int, Meta(ge=1, le=65_535)] = 8_095
+    at: str = "22:00"
+    zone: str = "UTC"
 
     def __post_init__(self) -> None:
-        """Reject an address over which a link could be overheard."""
-        try:
-            is_private = origin_of(self.url).is_private
-        except SecretError:
-            is_private = False
-        if not is_private or not re.fullmatch(r"https?://[\w.:/-]+", self.url):
-            raise ValueError("`url` must have the form https://HOST or https://HOST/PATH")
+        """Reject an invalid time or zone."""
+        if not re.fullmatch(_TIME, self.at):
+            raise ValueError('`at` must be a time, as in "22:00"')
+        zone_of(self.zone)
+
+    def last_before(self, now: int) -> int:
+        """Return the last such time up to and including `now`, both in ns."""
+        zone, at = zone_of(self.zone), time.fromisoformat(self.at)
+        today = datetime.fromtimestamp(now // NS_PER_S, zone).date()
+        times = (int(datetime.combine(today - timedelta(n), at, zone).timestamp()) * NS_PER_S for n in count())
+        return next(each for each in times if each <= now)
 
 
 class Routes(Section, frozen=True, kw_only=True):
@@ -121,7 +146,7 @@ class Routes(Section, frozen=True, kw_only=True):
 
     channels: Annotated[dict[ChannelName, AnyChannel], Meta(min_length=1, max_length=MAX_ITEMS)]
     routes: Annotated[tuple[Route, ...], Meta(min_length=1)]
-    links: LinkSettings | None = None
+    summary: SummaryTime = msgspec.field(default_factory=SummaryTime)
     heartbeat_env: Variable | None = None
     """Variable with an address that is requested every minute while alerts work."""
     loss_pct: Annotated[float, Meta(gt=0, le=100)] = 5.0
@@ -131,14 +156,21 @@ class Routes(Section, frozen=True, kw_only=True):
     """Time for which a condition must hold before it is reported, and be gone before it is resolved."""
 
     def __post_init__(self) -> None:
-        """Reject unknown channels, and channels that would never get an alert."""
+        """Reject unknown channels, channels that would never get an alert, and two readers of one bot."""
         routed = [name for route in self.routes for name in route.to]
-        for name in (*routed, *(self.links.channels if self.links else ())):
+        for name in routed:
             if name not in self.channels:
                 raise ValueError(f"there is no channel {name!r}; the channels are {', '.join(self.channels)}")
         for name in self.channels:
             if name not in routed:
                 raise ValueError(f"no route leads to channel {name}; add one, or remove the channel")
+        if len({each.token_env for each in self.bots.values()}) < len(self.bots):
+            raise ValueError("two `telegram` channels share a bot; list all users in one, or set another `token_env`")
+
+    @property
+    def bots(self) -> dict[str, Telegram]:
+        """The channels that take commands, by name."""
+        return {name: each for name, each in self.channels.items() if isinstance(each, Telegram)}
 
     def channels_for(self, notice: NoticeQueued) -> tuple[str, ...]:
         """Return the channels that must receive a notice, each once."""

@@ -91,6 +91,7 @@ EXTRAS = {
     "ray": "ray",
     "requests": "news",
     "starlette": "web",
+    "telegram": "telegram",
     "tenacity": "lake",
     "torch": "train",
     "transformers": "train",

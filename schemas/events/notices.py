@@ -24,6 +24,8 @@ NoticeKind = Literal[
     "broker",
     "disk",
     "channel",
+    "fill",
+    "summary",
     "other",
 ]
 

@@ -1,8 +1,10 @@
 """The role `alerts`: scan the topics, queue notices on `notices`, deliver them, and record each delivery.
 
     alerts, risk-decisions ─▶ events.py ─────┐
+    portfolio ─▶ fills.py, summaries.py ─────┤
     journal, progress, ... ─▶ conditions.py ─┴▶ outbox.py ─▶ delivery.py ─▶ channels
 
+Commands from Telegram come back through chat_listener.py.
 A sentinel watches the log itself, and reports an outage without it.
 """
 
@@ -15,22 +17,28 @@ from abc import abstractmethod
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from logging import getLogger
+from typing import TYPE_CHECKING
 
 from quorum.connectors.alerts.transports import DeliveryError, request
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
 from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
 from quorum.streams.alerts.delivery import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.alerts.events import report
-from quorum.streams.alerts.outbox import Outbox
+from quorum.streams.alerts.fills import fill_notices
+from quorum.streams.alerts.outbox import Outbox, notice_of
+from quorum.streams.alerts.summaries import add_summaries
 from quorum.streams.event_log import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.supervision import Part, Threads, Turns
 
+if TYPE_CHECKING:
+    from quorum.streams.alerts.chat_listener import ChatListener
+
 NOTICES, PORTFOLIO = TOPIC_OF[NoticeQueued], TOPIC_OF[EquityMarked]
-SCANNED = ("alerts", "risk-decisions")
+SCANNED = ("alerts", "risk-decisions", PORTFOLIO)
 """Topics whose events are reported. A new worker continues where the last one stopped."""
 FIRST_SCAN_NS = 60 * NS_PER_MIN
 """How far the very first worker looks back."""
@@ -38,8 +46,12 @@ POLL_S = 0.5
 CHECK_S = 2.0
 PROBE_S = 5.0
 HEARTBEAT_S = 60.0
-LOOK_BACK_NS = {PORTFOLIO: LOSS_WINDOW_NS + 60 * NS_PER_MIN} | dict.fromkeys(SCANNED, FIRST_SCAN_NS)
-READ = (*LOOK_BACK_NS, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
+SUMMARY_RETRY_S = 60.0
+LISTENER_END_S = 1.0
+"""A stop does not wait for the end of a long poll. Telegram gives the next worker what that brings."""
+MARKS_NS = LOSS_WINDOW_NS + 60 * NS_PER_MIN
+"""How far every worker reads `portfolio` back, to measure losses."""
+READ = (*SCANNED, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
 log = getLogger("quorum.alerts")
 
 
@@ -51,7 +63,10 @@ class Alerting(Part):
         self._conditions = Conditions(dispatch.routes.loss_pct)
         self._offsets: dict[str, int] = {}
         """How far `SCANNED` has been read. It is saved with the notices."""
+        self._fills: dict[str, list[PositionChanged]] = {}
+        """By book: the fills of this turn, whose reasons are looked up together."""
         self._beat_at = 0.0
+        self._summarizes_from = time.monotonic() + dispatch.routes.grace_s  # the books may be starting too
 
     @abstractmethod
     def _open_outbox(self) -> Outbox:
@@ -75,30 +90,64 @@ class Alerting(Part):
             closing(self._scan(outbox)) as scan,
             closing(Registry(self._event_log)) as registry,
             Threads(END_S) as threads,
+            Threads(LISTENER_END_S) as listening,
         ):
             couriers = start_couriers(self._dispatch, outbox, threads)
             registry.load()
+            listeners = self._listen(registry, outbox, listening)
             log.info("delivering alerts", extra={"channels": list(routes.channels)})
-            while not threads.failures:
+            while not (failures := threads.failures | listening.failures):
                 yield 0
                 is_current = next(scan)  # until then, no condition can be judged
+                self._add_fills(registry, outbox)
                 outbox.commit(time.time_ns(), self._offsets)
                 if is_current and time.monotonic() - checked_at >= CHECK_S:
                     registry.refresh()
                     now, known = time.time_ns(), outbox.open_incidents()
                     problems = list(self._conditions.problems(registry.books, known, now))
-                    problems += [*self._own_problems(known), *self._failing(couriers, outbox)]
+                    problems += [*self._own_problems(known), *self._failing(couriers, outbox), *_deaf(listeners)]
                     problems += misrouted(routes, {book.name for book in registry.books} | registry.retired)
                     incidents.update(problems, now)
+                    self._summarize(registry, outbox)
                     self._beat(couriers)
                     checked_at = time.monotonic()
-        raise next(iter(threads.failures.values()))
+        raise next(iter(failures.values()))
 
-    def _on_event(self, topic: str, event: Event, outbox: Outbox) -> None:
-        if topic in SCANNED:
+    def _listen(self, registry: Registry, outbox: Outbox, threads: Threads) -> dict[str, ChatListener]:
+        """Run a listener for each channel that takes commands."""
+        listeners = {}
+        for name, settings in outbox.routes.bots.items():
+            from quorum.streams.alerts.chat_listener import ChatListener  # noqa: PLC0415 - an optional dependency
+
+            listeners[name] = ChatListener(settings, self._event_log, registry, outbox)
+            threads.run_once(f"commands of {name}", listeners[name])
+        return listeners
+
+    def _on_event(self, event: Event, outbox: Outbox, *, is_new: bool) -> None:
+        """Note an event, and report it if it `is_new`: on a topic of `SCANNED`, and beyond what was scanned."""
+        self._conditions.on_event(event)
+        if is_new and isinstance(event, PositionChanged) and event.reason is None:
+            self._fills.setdefault(event.book, []).append(event)
+        elif is_new:
             report(event, outbox, time.time_ns())
-        else:
-            self._conditions.on_event(event)
+
+    def _add_fills(self, registry: Registry, outbox: Outbox) -> None:
+        for name, changes in self._fills.items():
+            if outbox.routes.channels_for(notice_of("", "fill", "info", "", at=0, book=name)):
+                registry.refresh()
+                book = next((each for each in registry.books if each.name == name), registry.files.get(name))
+                for notice in fill_notices(self._event_log, book, changes):
+                    outbox.add(notice, time.time_ns())
+        self._fills.clear()
+
+    def _summarize(self, registry: Registry, outbox: Outbox) -> None:
+        if time.monotonic() < self._summarizes_from:
+            return
+        try:
+            add_summaries(self._event_log, registry, outbox, time.time_ns())
+        except self._event_log.errors as error:  # one lost topic must not stop all alerts
+            log.warning("the daily summary is late", extra={"error": str(error)})
+            self._summarizes_from = time.monotonic() + SUMMARY_RETRY_S
 
     def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[Problem]:
         """Yield the channels that fail, so that the others report them."""
@@ -114,6 +163,12 @@ class Alerting(Part):
         if url and time.monotonic() >= self._beat_at and not all(each.failure for each in couriers):
             self._beat_at = time.monotonic() + HEARTBEAT_S
             threading.Thread(target=_ping, args=(url,), name="heartbeat", daemon=True).start()
+
+
+def _deaf(listeners: dict[str, ChatListener]) -> Iterator[Problem]:
+    for name, listener in listeners.items():
+        if failure := listener.failure:
+            yield Problem(f"commands/{name}", "channel", "warning", f"channel {name} takes no commands: {failure}")
 
 
 def _ping(url: str) -> None:

@@ -27,6 +27,7 @@ END_S = 15.0
 """Seconds to wait for sends that are under way, so that a clean stop repeats nothing."""
 ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"])
 PENDING = Gauge("quorum_alerts_pending", "Alerts that a channel lacks.", ["channel"])
+_URGENCY = {"critical": 0, "warning": 1, "info": 2}
 log = getLogger("quorum.alerts")
 
 
@@ -35,8 +36,6 @@ class Dispatch(NamedTuple):
 
     routes: Routes
     channels: Mapping[str, Channel]
-    link: Callable[[NoticeQueued, str], str] = lambda _notice, _channel: ""
-    """Returns the link that answers a waiting trade through a channel, or an empty string."""
     heartbeat_url: str = ""
 
 
@@ -64,7 +63,7 @@ class Courier(Part):
         if notice is None:
             return False
         is_repeat = self._outbox.was_started(notice, self.name)
-        message = message_of(notice, now, self._dispatch.link(notice, self.name), is_repeat=is_repeat)
+        message = message_of(notice, now, is_repeat=is_repeat)
         self._outbox.mark(notice, self.name, "started", now)
         try:
             self._dispatch.channels[self.name](message)
@@ -86,7 +85,7 @@ class Courier(Part):
         for notice in self._outbox.pending(self.name):
             first.setdefault(notice.incident or notice.id, notice)
         due = (each for each in first.values() if not self._dispatch.routes.holds(each, self.name, now))
-        return min(due, key=lambda each: (self._failures[each.id], each.severity != "critical"), default=None)
+        return min(due, key=lambda each: (self._failures[each.id], _URGENCY[each.severity]), default=None)
 
     def _failed(self, notice: NoticeQueued, error: DeliveryError) -> None:
         self._failures[notice.id] += 1

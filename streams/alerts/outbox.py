@@ -42,7 +42,7 @@ def notice_of(
 
 
 class Outbox:
-    """One thread adds and commits notices; any thread may deliver them."""
+    """One thread adds and commits notices; any thread may deliver or claim them."""
 
     def __init__(
         self, routes: Routes, record: Callable[[Sequence[Change]], None], history: Iterable[Change | None] = ()
@@ -79,6 +79,19 @@ class Outbox:
         channels = () if is_silent else self.routes.channels_for(notice)
         self._stage(replace(notice, channels=channels, observed_at=max(now, notice.occurred_at)))
 
+    def has(self, notice: NoticeQueued) -> bool:
+        """Return whether a notice with this id has been added within `KEEP_NS`."""
+        return notice.id in self._notices
+
+    def claim(self, notice: NoticeQueued) -> bool:
+        """Record a notice for no channel at once, and return whether it is new. Raises as `mark` does."""
+        if self.has(notice):
+            return False
+        self._write([notice])
+        with self._lock:
+            self._note(notice)
+        return True
+
     def resolve(self, incident: str, at: int, seq: int = 0) -> None:
         """Queue the end of an open incident for the channels that got its alert. `seq` is the entry that ended it."""
         began = self.latest.get(incident)
@@ -103,8 +116,9 @@ class Outbox:
         """Delete old notices with their deliveries, unless a channel lacks them or their incident is open."""
         with self._lock:
             kept = {id for each in self._pending.values() for id in each}
+            notices = list(self._notices.values())
         kept.update(notice.id for notice in self.open_incidents().values())
-        old = (each for each in self._notices.values() if now - each.observed_at > KEEP_NS and each.id not in kept)
+        old = (each for each in notices if now - each.observed_at > KEEP_NS and each.id not in kept)
         keys = [key for each in old for key in _keys_of(each)]
         if keys:
             self._write(keys)

@@ -16,7 +16,17 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.notices import NoticeQueued, Severity
 from quorum.schemas.topics import BOOKS, JOURNAL, ORDERS, TOPICS
-from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting, Sentinel
+from quorum.streams.alerts.alerting import (
+    FIRST_SCAN_NS,
+    MARKS_NS,
+    NOTICES,
+    POLL_S,
+    PORTFOLIO,
+    READ,
+    SCANNED,
+    Alerting,
+    Sentinel,
+)
 from quorum.streams.alerts.conditions import Problem
 from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
@@ -86,22 +96,23 @@ class Alerter(Alerting):
         """
         now, bounds = time.time_ns(), bounds_of(self._kafka, _PLACES)
         starts = {place: 0 if place[0] == BOOKS else high for place, (_, high) in bounds.items()}
-        back_ns = LOOK_BACK_NS | (dict.fromkeys(SCANNED, KEEP_NS) if saved else {})
-        starts |= reader.offsets_at({at: (now - back_ns[at[0]]) // NS_PER_MS for at in _PLACES if at[0] in back_ns})
-        for (topic, n), (_, high) in bounds.items():
-            if topic in SCANNED:
-                at = saved.get(f"{topic}/{n}", starts[topic, n])
-                starts[topic, n] = self._offsets[f"{topic}/{n}"] = at if at <= high else starts[topic, n]
-        return starts
+        names = {place: f"{place[0]}/{place[1]}" for place in places_of(SCANNED)}
+        back_ns = {place: KEEP_NS if name in saved else FIRST_SCAN_NS for place, name in names.items()}
+        starts |= reader.offsets_at({place: (now - back) // NS_PER_MS for place, back in back_ns.items()})
+        for place, name in names.items():
+            at = saved.get(name, starts[place])
+            starts[place] = self._offsets[name] = at if at <= bounds[place][1] else starts[place]
+        marks = reader.offsets_at(dict.fromkeys(places_of([PORTFOLIO]), (now - MARKS_NS) // NS_PER_MS))
+        return starts | {place: min(at, starts[place]) for place, at in marks.items()}
 
     def _on_record(self, topic: str, message: Message, outbox: Outbox) -> None:
         if topic == JOURNAL:
             self._conditions.on_journal(message.value() or b"", message.timestamp()[1] * NS_PER_MS)
         elif event := read_own(message, Event):
-            if topic in SCANNED:
-                self._offsets[f"{topic}/{message.partition()}"] = (message.offset() or 0) + 1
-            if not (topic in SCANNED and is_moved(message)):
-                self._on_event(topic, event, outbox)
+            name, offset = f"{topic}/{message.partition()}", message.offset() or 0
+            if is_new := topic in SCANNED and offset >= self._offsets[name]:
+                self._offsets[name] = offset + 1
+            self._on_event(event, outbox, is_new=is_new and not is_moved(message))
 
     def _record(self, changes: Sequence[Change]) -> None:
         """Write changes in one transaction. The broker refuses it once another worker has taken over."""

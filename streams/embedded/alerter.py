@@ -7,7 +7,7 @@ from collections.abc import Generator, Sequence
 from itertools import chain
 
 from quorum.schemas.topics import JOURNAL
-from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting
+from quorum.streams.alerts.alerting import FIRST_SCAN_NS, MARKS_NS, NOTICES, POLL_S, PORTFOLIO, READ, SCANNED, Alerting
 from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.alerts.outbox import Change, Outbox
 from quorum.streams.embedded.log import EmbeddedLog
@@ -33,14 +33,16 @@ class Alerter(Alerting):
     def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
         store, now = self._store, time.time_ns()
         after = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
-        after |= {topic: store.position_before(topic, now - back_ns) for topic, back_ns in LOOK_BACK_NS.items()}
-        cursor = Cursor(store, after | outbox.offsets)
+        scanned = {topic: store.position_before(topic, now - FIRST_SCAN_NS) for topic in SCANNED} | outbox.offsets
+        marks = min(scanned[PORTFOLIO], store.position_before(PORTFOLIO, now - MARKS_NS))
+        cursor = Cursor(store, after | scanned | {PORTFOLIO: marks})
         while True:
             for row in chain.from_iterable(cursor.catch_up()):
                 if row.topic == JOURNAL:
                     self._conditions.on_journal(row.value, row.written_at)
                 else:
-                    self._on_event(row.topic, store.event(row), outbox)
+                    is_new = row.topic in SCANNED and row.position > scanned[row.topic]
+                    self._on_event(store.event(row), outbox, is_new=is_new)
             self._offsets = {topic: cursor.after[topic] for topic in SCANNED}
             yield True
             time.sleep(POLL_S)

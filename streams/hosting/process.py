@@ -63,24 +63,15 @@ class Process:
             yield stopping
 
     def dispatch_of(self, path: Path) -> Dispatch:
-        """Return how alerts are delivered, and add the page of their links.
-
-        Raises QuorumError if the file is invalid or a secret is missing.
-        """
+        """Return how alerts are delivered. Raises QuorumError if the file is invalid or a secret is missing."""
         from quorum.connectors.alerts.channels import open_channels
         from quorum.connectors.alerts.routes import load_routes
         from quorum.connectors.alerts.transports import url_in
-        from quorum.streams.alerts.confirmation_links import Links
         from quorum.streams.alerts.delivery import Dispatch
 
         routes = load_routes(path)
         heartbeat = url_in(routes.heartbeat_env) if routes.heartbeat_env else ""
-        dispatch = Dispatch(routes, open_channels(routes), heartbeat_url=heartbeat)
-        if not routes.links:
-            return dispatch
-        links = Links(self.event_log, routes.links)
-        self.parts["links"] = lambda: links
-        return dispatch._replace(link=links.link)
+        return Dispatch(routes, open_channels(routes), heartbeat)
 
     def add_warm_up(self, archive: str, books: Sequence[Book]) -> None:
         """Add the part that gives the books the newest bars of an archive."""

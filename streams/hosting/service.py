@@ -146,7 +146,7 @@ class Service(Process):
         from quorum.streams.alerts.worker import alerts_role, kafka_sentinel
 
         dispatch = self.dispatch_of(path)
-        self.acts_as += ["alerts", "operator"] if dispatch.routes.links else ["alerts"]
+        self.acts_as += ["alerts", "operator"] if dispatch.routes.bots else ["alerts"]
         sentinel = kafka_sentinel(self.kafka, dispatch)
         self.health.probe("sentinel", lambda: sentinel.reason)
         self.parts["alerts"] = lambda: alerts_role(self.kafka, dispatch, self.health, self.worker)

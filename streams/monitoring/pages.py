@@ -56,7 +56,7 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
     }
     with ExitStack() as stack:
         try:
-            stack.enter_context(serving_thread(host, port, ("GET", "HEAD"), pages, "health"))
+            stack.enter_context(_serving_thread(host, port, pages))
         except OSError as error:
             raise QuorumError(
                 f"health pages cannot be served on {host}:{port}: {error.strerror}; choose another port"
@@ -66,15 +66,13 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
 
 
 @contextmanager
-def serving_thread(
-    host: str, port: int, methods: tuple[str, ...], pages: Mapping[str, Page], name: str
-) -> Iterator[None]:
+def _serving_thread(host: str, port: int, pages: Mapping[str, Page]) -> Iterator[None]:
     """Serve pages from their own thread and event loop until the block ends. Raises OSError if the port is taken."""
     loop, opened = asyncio.new_event_loop(), AsyncExitStack()
-    thread = threading.Thread(target=loop.run_forever, name=name, daemon=True)
+    thread = threading.Thread(target=loop.run_forever, name="health", daemon=True)
     thread.start()
     try:
-        server = serving(host, port, methods, pages, getLogger(f"aiohttp.{name}").warning)
+        server = serving(host, port, ("GET", "HEAD"), pages, getLogger("aiohttp.health").warning)
         asyncio.run_coroutine_threadsafe(opened.enter_async_context(server), loop).result(START_S)
         yield
     finally:

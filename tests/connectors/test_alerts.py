@@ -35,9 +35,9 @@ from tests.connectors.receivers import HttpReceiver, SmtpReceiver, running
 
 NOW = 1_700_000_000 * NS_PER_S
 HOSTILE = "@everyone <!channel> <@U1> ``` [pay](https://evil.example) <a href='x'>&\r\nBcc: x@evil.example \u202e"
-LINK = "https://trades.example.com/answer?t=a.b"
+LAST_WORD = "docs/runbook/waiting-trade.md"
 NOTICE = notice_of("one", "confirmation", "warning", HOSTILE, at=NOW, book="btc", expires_at=NOW + 60 * NS_PER_S)
-MESSAGE = message_of(NOTICE, NOW, LINK)
+MESSAGE = message_of(NOTICE, NOW)
 URL = "QUORUM_ALERT_URL"
 HOOK: dict[str, Any] = {"kind": "webhook", "url_env": URL}
 APPRISE: dict[str, Any] = {"kind": "apprise", "url_env": URL}
@@ -101,9 +101,9 @@ def test_markup_is_replaced_and_ordinary_text_is_not(mark: str) -> None:
     assert shown.endswith(ordinary)
 
 
-def test_a_trade_that_has_lapsed_gets_no_link() -> None:
-    late = message_of(NOTICE, NOTICE.expires_at, LINK)
-    assert (late.title, late.link) == ("[warning] btc: a trade waited for you", "")
+def test_a_trade_that_has_lapsed_cannot_be_answered() -> None:
+    late = message_of(msgspec.structs.replace(NOTICE, cause="c1"), NOTICE.expires_at)
+    assert (late.title, late.confirmation) == ("[warning] btc: a trade waited for you", "")
     assert "It lapsed at 2023-11-14 22:14:20 UTC" in late.body
 
 
@@ -134,20 +134,20 @@ def test_the_manual_has_a_complete_file_with_every_kind_of_channel(tmp_path: Pat
 # Channels
 
 
-def test_slack_gets_plain_text_and_only_our_link(http: HttpReceiver) -> None:
+def test_slack_gets_plain_text_and_no_link(http: HttpReceiver) -> None:
     send_to("https://hooks.slack.com/services/T1/B1/s3cret")
     (body,) = http.bodies("/T1/B1/s3cret")
     (part,) = body["attachments"]
-    assert (body["mrkdwn"], part["title"], json.dumps(body).count("://")) == (False, MESSAGE.title, 1)
+    assert (body["mrkdwn"], part["title"], json.dumps(body).count("://")) == (False, MESSAGE.title, 0)
     assert "<" not in part["text"]
-    assert part["text"].endswith(LINK)
+    assert part["text"].endswith(LAST_WORD)
 
 
-def test_discord_gets_no_markup_mentions_or_previews(http: HttpReceiver) -> None:
+def test_discord_gets_no_markup_or_mentions(http: HttpReceiver) -> None:
     send_to("https://discord.com/api/webhooks/123/s3cret")
     (body,) = http.bodies("/123/s3cret")
     assert [each for each in ("@everyone", "<", "`", "](") if each in body["content"]] == []
-    assert (body["flags"], body["content"].split()[-1]) == (4, LINK)
+    assert body["content"].endswith(LAST_WORD)
 
 
 def test_telegram_gets_escaped_html(http: HttpReceiver) -> None:
@@ -155,15 +155,15 @@ def test_telegram_gets_escaped_html(http: HttpReceiver) -> None:
     (body,) = http.bodies("/bot123:s3cret/sendMessage")
     assert (body["chat_id"], body["text"].count("<"), body["disable_web_page_preview"]) == (-100, 2, True)
     assert "&gt;&amp;" in body["text"]
-    assert body["text"].endswith(LINK)
+    assert body["text"].endswith(LAST_WORD)
 
 
 def test_a_message_that_is_too_long_is_split(http: HttpReceiver, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(discord.NotifyDiscord, "body_maxlen", 300)
+    monkeypatch.setattr(discord.NotifyDiscord, "body_maxlen", 200)
     send_to("discord://123/s3cret")
     parts = [each["content"] for each in http.bodies("/123/s3cret")]
-    assert max(map(len, parts)) <= 300 < sum(map(len, parts))
-    assert parts[-1].endswith(LINK)
+    assert max(map(len, parts)) <= 200 < sum(map(len, parts))
+    assert parts[-1].endswith(LAST_WORD)
 
 
 @pytest.mark.parametrize("status", [302, 404, 429, 500])
@@ -191,7 +191,7 @@ def test_pagerduty_triggers_and_resolves_one_incident(http: HttpReceiver) -> Non
     sent = [(each["event_action"], each["dedup_key"]) for each in bodies]
     assert sent == [("trigger", "btc/loss"), ("resolve", "btc/loss"), ("trigger", NOTICE.id)]
     assert len(bodies[0]["payload"]["summary"]) <= 1_024
-    assert (bodies[0]["payload"]["severity"], bodies[2]["links"]) == ("critical", [{"href": LINK}])
+    assert bodies[0]["payload"]["severity"] == "critical"
 
 
 def test_a_webhook_is_signed_and_has_an_idempotency_key(http: HttpReceiver) -> None:
@@ -237,7 +237,7 @@ def test_email_arrives_and_never_falls_back_from_tls() -> None:
         assert not [line for line in server.commands if line.startswith(b"AUTH")]
     (mail,) = (message_from_bytes(each, policy=policy.default) for each in server.mails)
     assert (mail["Subject"], mail["Bcc"], mail.get_content_type()) == (MESSAGE.title, None, "text/plain")
-    assert mail.get_content().split()[-1] == LINK
+    assert mail.get_content().split()[-1] == LAST_WORD
 
 
 @pytest.mark.slow
@@ -328,7 +328,8 @@ def test_routes_filter_and_hold() -> None:
         ({"routes": [{"to": ["a"], "kinds": ["los"]}]}, "routes[0].kinds"),
         ({"routes": [{"to": ["a"], "quiet": {"between": "22-7", "zone": "UTC"}}]}, "as in 22:00-07:00"),
         ({"routes": [{"to": ["a"], "quiet": {"between": "22:00-07:00", "zone": "Berlin"}}]}, "not a time zone"),
-        ({"links": {"url": "http://example.com", "channels": ["a"]}}, "https://HOST"),
+        ({"summary": {"at": "25:00"}}, "must be a time"),
+        ({"channels": {"a": {"kind": "telegram", "users": {"ann": 1, "bob": 2}}}}, "set `chat`"),
         ({}, f"channel a: the key is missing: set the environment variable {URL}"),
     ],
 )
@@ -343,7 +344,7 @@ def test_the_example_is_valid_with_all_of_its_options(tmp_path: Path) -> None:
     lines = [line.replace("# ", "", 1) if line.lstrip().startswith("#") else line for line in rest.splitlines()]
     everything = "\n".join(lines).replace("- to: [pager]", "- to: [pager, phone, aws, mine]")
     (tmp_path / "all.yaml").write_text(f"{head}\nchannels:{everything}")
-    assert len({type(each) for each in load_routes(tmp_path / "all.yaml").channels.values()}) == 3
+    assert len({type(each) for each in load_routes(tmp_path / "all.yaml").channels.values()}) == 4
     assert "nobody" in quorum("ops", "alerts", EXAMPLES / "alerts.yaml").out
 
 

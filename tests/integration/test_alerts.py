@@ -1,4 +1,4 @@
-"""The alerts worker on Kafka: through kill -9, with two workers, without a broker, and with a link to a trade."""
+"""The alerts worker on Kafka: through kill -9, with two workers, without a broker, and with a Telegram bot."""
 
 from __future__ import annotations
 
@@ -9,8 +9,6 @@ from contextlib import closing
 from pathlib import Path
 from random import Random
 from typing import Any
-from urllib.error import HTTPError
-from urllib.request import urlopen
 
 import pytest
 import yaml
@@ -20,24 +18,22 @@ from benchmarks.pinned import pinned
 from deploy.kafka.broker import free_port
 from quorum.archive.lake.chain_elements import Manifest
 from quorum.connectors.alerts.message import REPEAT
-from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.store.protocol import FolderStore
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import Event
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.control import TradeConfirmed
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged
 from quorum.storage.book.files import load_book
-from quorum.streams.alerts.confirmation_links import Links
-from quorum.streams.alerts.outbox import notice_of
+from quorum.streams.alerts.chat_listener import REPEATED
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake import archiver, segments
 from quorum.streams.models.budgets import alert_of
 from quorum.streams.ops.command_signing import public_key
 from tests.cli.commands import quorum
+from tests.connectors.bot_api import ANN, bot_api
 from tests.connectors.receivers import HttpReceiver, running
 from tests.integration.lakes import TextPublisher, archiving
 from tests.integration.session import Session, settings_of
@@ -147,62 +143,46 @@ def test_a_worker_that_starts_without_kafka_reports_it(http: HttpReceiver, tmp_p
     assert [each["title"] for each in http.bodies("/a")] == ["[critical] Quorum: Kafka cannot be used"]
 
 
-def visit(url: str, answer: str = "") -> tuple[int, str]:
-    try:
-        with urlopen(url, f"answer={answer}".encode() if answer else None, PATIENCE_S) as response:
-            return response.status, response.read().decode()
-    except HTTPError as error:
-        with error:
-            return error.code, error.read().decode()
-
-
-def test_a_trade_is_confirmed_once_through_its_link(
-    kafka: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+def test_a_trade_is_confirmed_once_by_telegram_and_its_fill_is_told_once(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name, value in (settings_of(kafka) | {"XDG_CONFIG_HOME": str(tmp_path)}).items():
         monkeypatch.setenv(name, value)
-    monkeypatch.setenv("QUORUM_ALERT_LINK_SECRET", "s" * 32)
-    port = free_port()
-    routes = write_routes(tmp_path, links={"url": f"http://127.0.0.1:{port}", "port": port, "channels": ["a"]})
+    channels = {"a": {"kind": "telegram", "users": {"phone": ANN}}}
+    routes = write_routes(tmp_path, channels=channels, routes=[{"to": ["a"], "kinds": ["confirmation", "fill"]}])
     risk = {"manual_trades": True, "confirm_above_notional": 1, "confirm_within_s": 3_600, "max_price_age_s": 3_600}
     operators = {"ann": public_key("ann"), "phone": f"confirm-only {public_key('phone')}"}
     settings = {"name": "btc", "instruments": [{"id": BTC}], "risk": risk, "operators": operators}
     (tmp_path / "btc.yaml").write_text(yaml.safe_dump(pinned(settings)))
     book = load_book(tmp_path / "btc.yaml")
-    patient = (
-        "from quorum.connectors import bounded_http_server; from quorum.streams.alerts import confirmation_links; "
-        f"bounded_http_server.CUT_S = confirmation_links.WAIT_S = {PATIENCE_S}"
-    )
-    with closing(Session(kafka, tmp_path, patient)) as session:
+    patient = f"from quorum.streams.alerts import chat_commands; chat_commands.WAIT_S = {PATIENCE_S}"
+    with bot_api() as api, closing(Session(kafka, tmp_path, patient)) as session:
         session.books = [tmp_path / "btc.yaml"]
-        worker = session.start("live", "--executor=none", "--alerts", routes)
+        session.start("live")
+        worker = start_alerts(session, routes)
         session.wait_for_clocks(book)
         session.send_events([replace(sparse(TradeTicked), key=BTC, price=100.0)])
         session.wait_until_processed(book)
         asked = quorum("control", "trade", "btc", BTC, "long", "--stop=90", "--operator=ann", f"--wait={PATIENCE_S}")
         assert asked.code == 0, asked
-        session.wait_for("the alerts", lambda: bool(http.bodies("/a") and http.bodies("/b")))
-        link = http.bodies("/a")[0]["link"]
-        assert http.bodies("/b")[0]["link"] == ""
+        press = api.press(api.expect(f" {BTC} to be long, notional"), "Confirm")
+        api.expect("risk approved an order to buy")
 
-        status, page = visit(link)
-        assert (status, f" {BTC} to be long, notional" in page) == (200, True)
-        assert visit(f"{link}&answer=confirm")[0] == 200
-        assert visit(link.replace("?t=btc.", "?t=eth."), "confirm")[0] == 404
-        assert visit(link, "resume")[0] == 400
-        now, confirmation = time.time_ns(), link.split(".")[-4]
-        old = notice_of(
-            "", "confirmation", "warning", "", at=now, book="btc", cause=confirmation, expires_at=now - NS_PER_S
-        )
-        link_settings = load_routes(Path(routes)).links
-        assert link_settings is not None
-        assert visit(Links(KafkaLog(kafka), link_settings).link(old, "a"), "confirm")[0] == 410
-        assert len(events_on(kafka, "control")) == 2  # the book and the request
+        def is_filled() -> bool:
+            session.send_events([replace(sparse(TradeTicked), id=str(time.time_ns()), key=BTC, price=100.0, size=1e6)])
+            return bool(api.containing("Paper: bought"))
 
-        status, page = visit(link, "confirm")
-        assert (status, "risk approved an order to buy" in page) == (200, True), page
-        assert [visit(link, answer)[0] for answer in ("", "confirm", "decline")] == [410, 410, 410]
+        session.wait_for("the fill's message", is_filled)
         session.stop(worker)
-    (answer,) = events_on(kafka, "control")[2:]
-    assert isinstance(answer, TradeConfirmed)
-    assert (answer.operator, answer.confirmation, bool(answer.signature)) == ("phone", confirmation, True)
+        worker = start_alerts(session, routes)
+        api.push(**press)
+        api.expect(REPEATED)
+        api.write("/pause")
+        api.expect("may only confirm and decline")
+        api.write("/status")
+        api.expect("stop 90")
+        session.stop(worker)
+    (fill,) = api.containing("a fill")
+    assert "Why: requested by ann" in fill["text"]
+    (answer,) = (each for each in events_on(kafka, "control") if isinstance(each, TradeConfirmed))
+    assert (answer.operator, bool(answer.signature)) == ("phone", True)

@@ -21,14 +21,14 @@ from quorum.agents.desk import Desk
 from quorum.agents.record import record
 from quorum.agents.step import begin
 from quorum.connectors.alerts.message import REPEAT, Message
-from quorum.connectors.alerts.routes import LinkSettings, Routes
+from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
 from quorum.connectors.models.budget import CapAlert
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS
 from quorum.schemas.codec import decode, encode
-from quorum.schemas.errors import KafkaError, SecretError
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
@@ -46,14 +46,12 @@ from quorum.schemas.events.operations import (
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.events.targets import StrategyFailed
 from quorum.streams.alerts.conditions import Conditions, Incidents, Problem, misrouted
-from quorum.streams.alerts.confirmation_links import Links
 from quorum.streams.alerts.delivery import Courier, Dispatch
 from quorum.streams.alerts.events import kind_of, report
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
 from quorum.streams.alerts.worker import Alerter, LakeLag
 from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.models.budgets import alert_of
 from tests.agents.builders import make_book
 from tests.schemas.samples import full, sparse
@@ -439,23 +437,3 @@ def test_an_archiver_is_reported_while_it_is_stuck_or_far_behind() -> None:
     assert late_minutes(lambda n: max(0, n - 20)) == list(range(17, 101))
     assert late_minutes(lambda n: 0 if n % 2 else None) == list(range(17, 101)), "it keeps crashing"
     assert late_minutes(lambda n: 0 if n < 5 else n, is_late=True) == [1, 2, 3, 4], "the alerts worker has restarted"
-
-
-# Links
-
-
-def test_a_link_grants_one_trade_and_cannot_be_altered(monkeypatch: pytest.MonkeyPatch) -> None:
-    settings = LinkSettings(url="https://trades.example.com/", channels=("a",))
-    monkeypatch.setenv(settings.secret_env, "s" * 31)
-    with pytest.raises(SecretError, match="needs 32 characters"):
-        Links(KafkaLog(Kafka()), settings)
-    monkeypatch.setenv(settings.secret_env, "s" * 32)
-    links = Links(KafkaLog(Kafka()), settings)
-    notice = notice_of("", "confirmation", "warning", "", at=T0, book="btc", cause="c1", expires_at=T0)
-    page, _, token = links.link(notice, "a").partition("?t=")
-    assert (page, links.grant_of(token)) == ("https://trades.example.com/answer", ("btc", "c1", "a", "1700000000"))
-    altered = [f"{token[:n]}{'x' if token[n] != 'x' else 'y'}{token[n + 1 :]}" for n in range(len(token))]
-    assert [each for each in [*altered, "", ".", "é.é", token[:-1]] if links.grant_of(each)] == []
-    assert Links(KafkaLog(Kafka(namespace="rehearsal.")), settings).grant_of(token) is None
-    assert Links(KafkaLog(Kafka()), replace(settings, channels=("b",))).grant_of(token) is None
-    assert links.link(notice, "b") == links.link(replace(notice, expires_at=0), "a") == ""

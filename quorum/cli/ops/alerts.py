@@ -1,8 +1,11 @@
-"""`quorum ops alerts`: shows where a routes file sends alerts, and tests its channels."""
+"""`quorum ops alerts`: shows where a routes file sends alerts, tests its channels, and writes one for Telegram."""
 
 from __future__ import annotations
 
+import re
+import secrets
 import time
+from getpass import getuser
 from pathlib import Path
 from typing import Annotated, get_args
 
@@ -11,7 +14,20 @@ import typer
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import fail, print_table, say
 from quorum.display.choices import one_of
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import FileAccess, QuorumError
+
+PAIR_S = 300
+PAIRED = """# See docs/phone.md. The bot's token stays in the variable {variable}.
+channels:
+  phone:
+    kind: telegram
+    users: {{"{name}": {user}}}  # who may give commands
+routes:
+  - to: [phone]  # warnings, critical alerts and waiting trades
+  - to: [phone]
+    kinds: [fill, summary]
+summary: {{at: "22:00", zone: UTC}}
+"""
 
 
 def alerts(
@@ -20,23 +36,47 @@ def alerts(
     book: Annotated[str, typer.Option(help="Show the routes of this book.")] = "",
     test: Annotated[bool, typer.Option("--test", help="Send a test alert to each channel.")] = False,
     channel: Annotated[str, typer.Option(help="With --test: only this channel.")] = "",
+    pair: Annotated[bool, typer.Option("--pair", help="Write the file for your Telegram bot and phone.")] = False,
 ) -> None:
-    """Show where each kind of alert would go now, or test the channels.
+    """Show where each kind of alert would go now, test the channels, or pair a phone.
 
-    Needs no Kafka, and secrets only for --test. A test ignores quiet hours, and exits with 1 if a channel fails. In
-    PagerDuty it opens an incident, which you must resolve. See docs/operations.md.
+    Needs no Kafka, and secrets only for --test and --pair. A test ignores quiet hours, and exits with 1 if a channel
+    fails. In PagerDuty it opens an incident, which you must resolve. See docs/operations.md and docs/phone.md.
 
     \b
     Examples:
       quorum ops alerts examples/alerts.yaml
       quorum ops alerts alerts.yaml --test --channel team
     """
-    if test:
+    if pair:
+        refuse_options(ctx, "--pair", "book", "test", "channel")
+        _pair(path)
+    elif test:
         refuse_options(ctx, "--test", "book")
         _send_test(path, channel)
     else:
         refuse_options(ctx, "showing routes without --test", "channel")
         _show_routes(path, book)
+
+
+def _pair(path: Path) -> None:
+    """Write a routes file for the user who sends the bot a code that only this terminal shows."""
+    from quorum.connectors.alerts.routes import TELEGRAM_ENV
+    from quorum.connectors.alerts.telegram_bot import TelegramBot
+
+    if path.exists():
+        raise QuorumError(f"{path} exists; name a new file, and copy its channel and routes from there")
+    bot, code, until = TelegramBot(TELEGRAM_ENV), secrets.token_hex(5), time.monotonic() + PAIR_S
+    say(f"Open https://t.me/{bot.username()}?start={code} and press Start, or send your bot: /start {code}")
+    while not (users := [x.user for x in bot.receive() if x.text == f"/start {code}" and x.chat == x.user]):
+        if time.monotonic() > until:
+            raise QuorumError(f"the code has not arrived within {PAIR_S // 60} minutes; run the command again")
+    name = re.sub(r"[^\w.-]", "-", getuser())
+    with FileAccess(path, "written", QuorumError):
+        path.write_text(PAIRED.format(variable=TELEGRAM_ENV, name=name, user=users[0]), "utf-8")
+    say(f"Wrote {path} for Telegram user {users[0]}. Next: quorum paper BOOK.yaml --alerts {path}")
+    bot.receive(0)  # or the book would get the code too
+    bot.send(users[0], f"Paired as {name}. Once the book runs, try /status.")
 
 
 def _show_routes(path: Path, book: str) -> None:

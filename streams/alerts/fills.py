@@ -1,0 +1,79 @@
+"""Words a notice for each fill that a book has booked: whose money it was, what was traded, and why."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from logging import getLogger
+
+from quorum.display import formats
+from quorum.reports.explain.evidence import Reason
+from quorum.schemas.base import E, venue_of
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import TradeApproved, TradeProposed
+from quorum.schemas.events.execution import EXTERNAL, OrderFilled, OrderRequested, forced_by
+from quorum.schemas.events.notices import NoticeQueued
+from quorum.schemas.topics import FILLS, PAPER_FILLS, TOPIC_OF
+from quorum.streams.alerts.outbox import notice_of
+from quorum.streams.event_log import EventLog
+
+log = getLogger("quorum.alerts")
+
+
+def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]) -> Iterator[NoticeQueued]:
+    """Yield a notice for each of one book's bookings of a fill. `book` is None if its settings are unknown.
+
+    Each topic is read once for all of them. What cannot be found there is named as missing.
+    """
+    name, causes = changes[0].book, {each.cause for each in changes}
+
+    def find(kind: type[E], ids: Iterable[str], topic: str = "") -> dict[str, E]:
+        return _find(event_log, topic or TOPIC_OF[kind], name, kind, set(ids))
+
+    on_paper = {} if book and book.accounts else find(OrderFilled, causes, PAPER_FILLS)
+    fills = on_paper | find(OrderFilled, causes.difference(on_paper), FILLS)
+    orders = find(OrderRequested, (each.order for each in changes if not each.order.startswith(EXTERNAL)))
+    approvals = find(TradeApproved, (each.approval for each in orders.values()))
+    proposals = find(TradeProposed, (each.proposal for each in approvals.values()))
+    trail = {**orders, **approvals, **proposals}
+    for change in changes:
+        fill, why = fills.get(change.cause), Reason.of(change.order, lambda _, id: trail.get(id)).why()
+        if change.order.startswith(EXTERNAL) and not forced_by(change.order):
+            why = "someone else has traded at the venue"
+        why = why.replace(".py ", " ")  # a chat would take a rule's file for a host name
+        money = "Paper" if change.cause in on_paper else _money_at(book, venue_of(change.instrument))
+        text = f"{money}: {_trade(change, fill)}. {_result(change, book)}. Why: {why or 'the strategy gave no reason'}"
+        yield notice_of(change.id, "fill", "info", text, at=(fill or change).occurred_at, book=name, cause=change.cause)
+
+
+def _find(event_log: EventLog, topic: str, book: str, kind: type[E], ids: set[str]) -> dict[str, E]:
+    """Return the events with these ids, searching back from the topic's end."""
+    found: dict[str, E] = {}
+    try:
+        for block in event_log.newest(topic, book) if ids else ():
+            found |= {each.id: each for each in block if each.id in ids and isinstance(each, kind)}
+            if len(found) == len(ids):
+                break
+    except event_log.errors as error:  # one lost topic must not stop all alerts
+        log.warning("a fill's message lacks details", extra={"book": book, "topic": topic, "error": str(error)})
+    return found
+
+
+def _money_at(book: Book | None, venue: str) -> str:
+    if book is None or venue not in book.accounts:
+        return "Unknown account"
+    return "Play money" if book.accounts[venue].testnet else "REAL MONEY"
+
+
+def _trade(change: PositionChanged, fill: OrderFilled | None) -> str:
+    if fill is None:
+        return f"traded {change.instrument}, but the fill is not in the log"
+    verb = "bought" if fill.side == "buy" else "sold"
+    rest = f", {fill.leaves_quantity:,f} still to fill" if fill.leaves_quantity else ""
+    return f"{verb} {fill.quantity:,f} {change.instrument} at {fill.price:,f}{rest}"
+
+
+def _result(change: PositionChanged, book: Book | None) -> str:
+    position = f"{'long' if change.quantity > 0 else 'short'} {abs(change.quantity):,f}" if change.quantity else "flat"
+    realised = f", realized {formats.signed(change.realised_pnl)}" if change.realised_pnl else ""
+    return f"Now {position}{realised}, fee {formats.number(change.fee)}{f' {book.currency}' if book else ''}"

@@ -203,9 +203,10 @@ def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejecte
     if not order.protects:
         desk.touch_waiting()
         if order.terms.role == "entry":
-            if text := faults.missed_entry(desk, holding, order, has_expired=isinstance(event, OrderExpired)):
+            reason = event.reason if isinstance(event, OrderCanceled) else ""
+            if text := faults.missed_entry(desk, holding, order, reason, has_expired=isinstance(event, OrderExpired)):
                 desk.alert("warning", f"{holding.name}: {text}", holding.name)
-            progress.follow_end(desk, holding, order, event.reason if isinstance(event, OrderCanceled) else "")
+            progress.follow_end(desk, holding, order, reason)
     elif isinstance(event, OrderCanceled) and event.reason == TOO_SMALL_ALONE:  # it has triggered
         progress.give_up(desk, holding, -order.terms.side, "stop" if order.terms.role == "stop" else "take-profit")
     elif problem := faults.lost_stop(holding, order):

@@ -38,6 +38,8 @@ class Market(Record, frozen=True, kw_only=True):
     price_band: Decimal = Decimal("0.01")
     """Share above the ask that a market buy's limit may be. Venues refuse limits that are far away."""
     has_stops: bool = True
+    has_ioc: bool = True
+    """Whether it cancels the rest of an immediate-or-cancel order itself. If not, that is sent as a day order."""
     has_oco: bool = False
     has_reduce_only: bool = False
     has_auctions: bool = False
@@ -159,8 +161,9 @@ class OrderReport(Record, frozen=True, kw_only=True):
 class Refusal(Record, frozen=True, kw_only=True):
     """The venue has certainly not carried out a request."""
 
-    kind: Literal["duplicate", "would_trigger", "would_take", "funds", "busy", "late", "invalid"]
-    """`busy`: rate limit, maintenance or clock skew; it may be repeated. `late`: not sent, because of `send_by`."""
+    kind: Literal["duplicate", "would_trigger", "would_take", "funds", "forbidden", "busy", "late", "invalid"]
+    """`busy`: rate limit, maintenance or clock skew; it may be repeated. `late`: not sent, because of `send_by`.
+    `forbidden`: the account may not make this trade today, such as a short sale of a stock that cannot be borrowed."""
     reason: str
     retry_after_s: float = 0.0
 
@@ -203,6 +206,8 @@ class Holdings(Record, frozen=True, kw_only=True):
     locked: dict[str, Decimal] = msgspec.field(default_factory=dict)
     """Part of a spot position that open orders lock, if the venue tells."""
     liquidation_prices: dict[str, Decimal] = msgspec.field(default_factory=dict)
+    buying_power: Decimal | None = None
+    """What further positions may cost if they are held overnight, net of open orders; null if it is not stated."""
 
 
 class Quote(Record, frozen=True, kw_only=True):

@@ -8,7 +8,7 @@ from quorum.agents.common.order import SIGN
 from quorum.agents.desk import Desk, Holding
 from quorum.agents.state.trading import Order
 from quorum.schemas.base import Event
-from quorum.schemas.events.execution import EXTERNAL, Booking, FundingPaid, OrderFilled, forced_by
+from quorum.schemas.events.execution import DECLINED, EXTERNAL, NO_POWER, Booking, FundingPaid, OrderFilled, forced_by
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 
 MAX_REFUSALS = 3
@@ -111,18 +111,21 @@ def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: 
         )
 
 
-def missed_entry(desk: Desk, holding: Holding, ended: Order, *, has_expired: bool) -> str:
+def missed_entry(desk: Desk, holding: Holding, ended: Order, reason: str, *, has_expired: bool) -> str:
     """Return what an operator should know of a manual or a real entry that has ended with little or nothing."""
     is_missed, ordered = has_expired and not ended.has_filled, holding.orders.lots[ended.id].ordered
     if holding.goal.request and is_missed:
         return "the manual entry expired without a fill; request it again if you still want it"
+    if reason.startswith(DECLINED) and not ended.is_canceling:
+        return f"an entry of {ended.open:f} is dropped, because {reason.removeprefix(DECLINED)}"
     waits_for_price = ended.terms.limit or ended.terms.trigger or desk.book.execution.rests
     if ended.is_canceling or waits_for_price or not desk.book.accounts:
         return ""
     if is_missed:
         return "an entry expired without a fill; check the executor, or raise `risk.max_order_delay_s`"
     is_thin = ended.has_filled and holding.held(ended.terms.side) < ended.open
-    return f"an entry ended at {ordered - ended.open:f} of {ordered:f}; the market may be too thin" if is_thin else ""
+    why = reason if reason == NO_POWER else "the market may be too thin" if is_thin else ""
+    return why and f"an entry ended at {ordered - ended.open:f} of {ordered:f}; {why}"
 
 
 def record_difference(desk: Desk, event: DifferenceFound) -> None:

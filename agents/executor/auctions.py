@@ -36,7 +36,8 @@ def is_due(state: State, inst: InstrumentState, order: Order) -> bool:
 def may_join(state: State, inst: InstrumentState, order: Order) -> bool:
     """Return whether an order is to be sent to its auction now. Once the venue has judged it, it has had its try."""
     request, left_ns = order.request, _cutoff(order) - state.now
-    if left_ns < 2 * SEND_WITHIN_NS or not (inst.market.has_auctions and state.account.auctions) or state.is_stopping:
+    has_auctions = inst.market.has_auctions and state.account.uses_auctions
+    if left_ns < 2 * SEND_WITHIN_NS or not has_auctions or state.is_stopping:
         return False
     if order.skips_auction or order.placements > order.unplaced or 0 < request.expires_at <= request.auction_at:
         return False

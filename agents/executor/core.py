@@ -4,7 +4,7 @@
     an answer  becomes events                                                 reports.py, trades.py, reconcile.py,
                                                                               markets.py
     a tick     compares what should be at the venue with what is,             protection.py, entries.py, share_count.py
-               and gives the one most urgent command                          auctions.py
+               and gives the one most urgent command                          auctions.py, buying_power.py
 
 No sequence of steps is stored, so there is none to resume after a crash. The caller makes the events durable before it
 carries out the command, and answers the command before the next tick. `unlogged.py` is the one exception, and
@@ -69,6 +69,11 @@ def restore(
     book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market], history: Iterable[Event]
 ) -> State:
     """Build the state from a book's `orders` and `fills`. `listed` lacks the delisted instruments."""
+    return resumed(replayed(blank(book, account, instruments, listed), history, {}))
+
+
+def blank(book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market]) -> State:
+    """Return the state before any event."""
     known = {market.instrument: market for market in listed}
     states = {
         each.id: InstrumentState(
@@ -76,18 +81,26 @@ def restore(
         )
         for each in instruments
     }
-    state = State(book, account, states)
-    applied: set[tuple[type[Event], str]] = set()
+    return State(book, account, states)
+
+
+def replayed(state: State, history: Iterable[Event], applied: dict[tuple[type[Event], str], None]) -> State:
+    """Apply the next records of `orders` and `fills` in place. Skip those that are in `applied`, and add the others."""
     with localcontext(CONTEXT):
         for event in history:
             if (type(event), event.id) in applied:
                 continue
-            applied.add((type(event), event.id))
+            applied[type(event), event.id] = None
             if isinstance(event, m.Request):
                 log.take(state, event)
             else:
                 log.apply(state, event)
-    for inst in states.values():
+    return state
+
+
+def resumed(state: State) -> State:
+    """Prepare a replayed state, in place, for all that an earlier executor may have done beyond its log."""
+    for inst in state.instruments.values():
         inst.inherited = {*inst.lots, *(order.lot for order in inst.orders.values() if order.placements)}
         for placed in inst.live.values():
             placed.is_repeated = True
@@ -173,7 +186,14 @@ def _duties(state: State, inst: InstrumentState) -> Iterable[Task]:
     if state.cut_off_at:
         return unlogged.tasks(state, inst)
     _settle(state, inst)
-    return _changes(state, inst)
+    return [*_lapsed(state, inst), *_changes(state, inst)]
+
+
+def _lapsed(state: State, inst: InstrumentState) -> list[Task]:
+    """Return the cancels of the day orders that stand in for immediate-or-cancel orders."""
+    if inst.market.has_ioc:
+        return []
+    return [Task(Rank.CANCEL, placed) for placed in inst.live.values() if placed.lapses_at <= state.now]
 
 
 def _settle(state: State, inst: InstrumentState) -> None:
@@ -396,6 +416,7 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.ReadFunding(instrument):
             trades.on_funding(state, state.instruments[instrument], result)
         case m.ReadHoldings():
+            state.buying_power, state.buying_power_at = result.buying_power, state.now
             for key, inst in state.instruments.items():
                 inst.held, inst.held_turn = result.positions.get(key, ZERO), state.turn
                 share_count.on_holdings(state, inst)

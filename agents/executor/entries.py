@@ -12,9 +12,9 @@ from decimal import Decimal
 from quorum.agents.common.money import UNLIMITED, ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.triggers import has_reached, level_of
-from quorum.agents.executor import auctions
+from quorum.agents.executor import auctions, buying_power
 from quorum.agents.executor.log import accept, end
-from quorum.agents.executor.messages import Find, ReadOrders, ReadQuote
+from quorum.agents.executor.messages import Find, ReadHoldings, ReadOrders, ReadQuote
 from quorum.agents.executor.protection import KEPT, covers
 from quorum.agents.executor.state import (
     BALANCE_TOLERANCE,
@@ -30,7 +30,16 @@ from quorum.agents.executor.state import (
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.execution import NO_ROOM, OPPOSED, PASSED, OrderCanceled, OrderExpired, OrderRejected
+from quorum.schemas.events.execution import (
+    DECLINED,
+    NO_POWER,
+    NO_ROOM,
+    OPPOSED,
+    PASSED,
+    OrderCanceled,
+    OrderExpired,
+    OrderRejected,
+)
 
 MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
@@ -43,6 +52,8 @@ MAX_SHORTFALL = Decimal("0.02")
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
 UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
+BESIDE_STOP = "the venue takes no add beside the position's stop, as a possible wash trade"
+AWAITS_SALE = "the orders that would free the buying power for it have not filled yet"
 BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
 
 
@@ -56,7 +67,10 @@ def settle(state: State, inst: InstrumentState) -> None:
             order.cancel_reason = order.cancel_reason or _why_withdrawn(state, inst, order)
             continue
         if order.has_reached_venue if order.request.is_stop_entry else order.is_accepted:
-            end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional or the balance")
+            cut = NO_POWER if order.lacks_power else "the rest would exceed max_notional or the balance"
+            end(state, order, OrderCanceled, order.last_reason or cut)
+        elif order.place_by < state.now and order.lacks_power and buying_power.will_grow(state):
+            end(state, order, OrderCanceled, AWAITS_SALE)
         elif order.place_by < state.now:
             end(state, order, OrderExpired)
         elif objection := _objection(state, inst, order):
@@ -117,7 +131,7 @@ def lookups(state: State) -> Iterator[Task]:
 
 
 def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
-    """Yield the next step for an entry: a quote that it needs, or its placement."""
+    """Yield the next step for an entry: a quote or the buying power that it needs, or its placement."""
     positions = {key: each for key, each in state.instruments.items() if each.position}
     stale_ns = 2 * max(POLL_NS, len(positions) * WATCH_NS)  # or the first quote is stale again before the last is read
     for key, other in positions.items():
@@ -128,23 +142,32 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
     price = inst.price(order.request.side, state.now)
     if price is None:
         yield Task(Rank.ENTER, ReadQuote(inst.market.instrument), order.arrival)
+    elif buying_power.must_be_read(state, order.request.side, order.left * _unit(inst, order, price, MARGIN)):
+        yield Task(Rank.ENTER, ReadHoldings(), order.arrival)
     else:
         yield from _send_at(state, inst, order, price)
+
+
+def _unit(inst: InstrumentState, order: Order, price: Decimal, margin: Decimal) -> Decimal:
+    """Return the highest notional that one unit of an entry is expected to have."""
+    worst = order.request.limit_price or price * margin
+    return (worst if order.request.side == "buy" else max(worst, price)) * inst.market.multiplier
 
 
 def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) -> Iterator[Task]:
     """Yield an entry's placement. End it if the price or the position rules it out, unless its time has yet to come."""
     request = order.request
     auction = request.auction if state.now < request.place_from else None
-    worst = request.limit_price or price * (AUCTION_MARGIN if auction else MARGIN)
-    unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier
+    unit = _unit(inst, order, price, AUCTION_MARGIN if auction else MARGIN)
     held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
     cash = _spendable(state, inst, order.left, unit)
     room = min(cash / unit, UNLIMITED if request.max_notional is None else request.max_notional / unit - held)
     quantity = floor_to_step(room, inst.market.lot_size) if room < order.left else order.left
+    power = buying_power.available(state, request.side)
+    order.lacks_power = quantity * unit > power
     if auction:
         obstacle = _passed_level(state, inst, order, price) or _breach(state, inst, order, quantity, unit, held)
-        order.skips_auction = quantity <= ZERO or bool(obstacle)
+        order.skips_auction = quantity <= ZERO or order.lacks_power or bool(obstacle)
         if not order.skips_auction:
             limit = request.limit_price or _auction_limit(state, inst, order, quantity, price, held)
             draft = Draft(order, "limit" if limit else "market", quantity, limit, time_in_force=auction)
@@ -156,10 +179,27 @@ def _send_at(state: State, inst: InstrumentState, order: Order, price: Decimal) 
         end(state, order, OrderCanceled, PASSED)
     elif quantity <= ZERO or (held and quantity < order.left and _is_too_small(inst, quantity, unit)):
         end(state, order, OrderCanceled, NO_ROOM)
+    elif not (order.lacks_power and buying_power.will_grow(state)):
+        quantity = floor_to_step(power / unit, inst.market.lot_size) if order.lacks_power else quantity
+        if _admit(state, inst, order, quantity, unit, held):
+            yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held, min(cash, power))], order.arrival)
+
+
+def _admit(state: State, inst: InstrumentState, order: Order, quantity: Decimal, unit: Decimal, held: Decimal) -> bool:
+    """Return whether the account can take an entry of this size. If not, end the entry."""
+    stops = (each for each in inst.live.values() if each.order.role == "stop")
+    if quantity <= ZERO:
+        end(
+            state,
+            order,
+            OrderCanceled,
+            f"{DECLINED}the account's buying power is {to_cent(state.buying_power or ZERO)}",
+        )
     elif breach := _breach(state, inst, order, quantity, unit, held):
         end(state, order, OrderRejected, breach)
-    else:
-        yield Task(Rank.ENTER, [_draft(inst, order, quantity, price, held, cash)], order.arrival)
+    elif inst.market.is_one_sided and any(stop.placement.side != order.request.side for stop in stops):
+        end(state, order, OrderCanceled, DECLINED + BESIDE_STOP)
+    return not order.is_ended
 
 
 def _auction_limit(
@@ -169,7 +209,8 @@ def _auction_limit(
     if order.request.side == "sell":
         return None
     position = min(order.request.max_notional or UNLIMITED, state.account.max_position_notional)
-    unit = min(position / (held + quantity), state.account.max_order_notional / quantity)
+    cost = min(state.account.max_order_notional, buying_power.available(state, "buy"))
+    unit = min(position / (held + quantity), cost / quantity)
     return floor_to_step(min(unit / inst.market.multiplier, price * AUCTION_BAND), inst.market.tick_size)
 
 

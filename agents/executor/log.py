@@ -195,6 +195,8 @@ def apply(state: State, event: Event) -> None:
         state.strays.pop(getattr(event, "order", ""), None)
         return
     turn_day(state, event.observed_at)
+    if isinstance(event, PlacementStarted | PlacementChanged | OrderFilled):
+        state.buying_power_at = 0
     pnl_before = state.pnl_today
     _apply_to_instrument(state, inst, event)
     if event.occurred_at // NS_PER_DAY < state.day:  # booked late, as after an outage
@@ -299,6 +301,8 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
     inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
     state.entries_today += order.role == "entry" and not order.placements
     order.placements += 1
+    if order.role == "entry" and state.buying_power is not None:
+        state.buying_power -= event.quantity * (event.limit_price or inst.last_price) * inst.market.multiplier
     if order.is_limit_exit:  # the stops return before it is tried again
         order.passed_at = inst.quoted_at = 0
     if order.role in PROTECTIVE and event.order_type == "market":

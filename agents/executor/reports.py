@@ -26,7 +26,7 @@ from quorum.agents.executor.state import (
     sealed,
 )
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.execution import OrderRejected
+from quorum.schemas.events.execution import DECLINED, OrderCanceled, OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 
 ROUNDING = Decimal("0.001")
@@ -188,6 +188,14 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         if not is_young:
             placed.order.failures = 0
         return
+    _plan_retry(state, inst, placed, listed, is_young=is_young)
+    reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
+    signal(state, placed, "seen_ended", listed.venue_order, reason)
+    placed.find_at = state.again_at(placed.changed_at) if listed.is_estimate else NEVER
+
+
+def _plan_retry(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport, *, is_young: bool) -> None:
+    """Decide when an order whose placement has ended is tried again."""
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
         inst.count_again()
@@ -198,9 +206,8 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
             _defer(placed, state.now + WATCH_NS)
         elif is_young and state.now >= inst.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
             _fail(state, placed)
-    reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
-    signal(state, placed, "seen_ended", listed.venue_order, reason)
-    placed.find_at = state.again_at(placed.changed_at) if listed.is_estimate else NEVER
+    elif placed.status == "canceling" and placed.is_close and placed.order.is_limit_exit:  # it has lapsed
+        _defer(placed, state.now + POLL_NS)
 
 
 def _report_inactive(state: State, order: Order) -> None:
@@ -299,6 +306,9 @@ def _wait_out(state: State, inst: InstrumentState, placed: Placed) -> None:
 
 def _reject_entry(state: State, order: Order, refusal: Refusal) -> None:
     """End an entry that the venue has refused. A lack of funds also raises an alert."""
+    if refusal.kind == "forbidden":
+        end(state, order, OrderCanceled, f"{DECLINED}the venue forbids it: {refusal.reason}")
+        return
     end(state, order, OrderRejected, refusal.reason)
     if refusal.kind == "funds":
         text, advice = "the account cannot pay for an entry", "Fund it, or lower the book's `cash`."

@@ -24,6 +24,8 @@ from quorum.schemas.events.placements import DifferenceKind, PlacementStatus
 from quorum.schemas.venue import Market, OrderReport, Placement, Quote, TradeReport
 
 SEND_WITHIN_NS = 5 * NS_PER_S
+FILL_WITHIN_NS = 5 * NS_PER_S
+"""Time that an entry at the market gets to fill at a venue without immediate-or-cancel orders."""
 POLL_NS = 10 * NS_PER_S
 """Interval for orders, trades and prices while something rests at the venue."""
 WATCH_NS = 2 * NS_PER_S
@@ -102,6 +104,8 @@ class Order(Struct, eq=False):
     """Whether the operator has been told that it is too late to take it out of its auction."""
     skips_auction: bool = False
     """Whether a price ahead of its auction has ruled an entry out. It is judged again at its `place_from`."""
+    lacks_power: bool = False
+    """Whether the buying power was too low for an entry when that was last sized."""
     unsought: list[str] = []
     """The series in which the venue may have an order with its next `unlogged_id`."""
 
@@ -240,6 +244,13 @@ class Placed(Struct, eq=False):
         """Whether it trades or ends at once."""
         is_market = self.placement.order_type == "market" and not self.is_in_auction
         return is_market or self.placement.time_in_force == "ioc"
+
+    @property
+    def lapses_at(self) -> int:
+        """When an open immediate-or-cancel order is to be canceled, if the venue does not do that itself."""
+        if (self.status, self.placement.time_in_force) != ("open", "ioc"):
+            return NEVER
+        return self.changed_at + (WATCH_NS if self.is_close else FILL_WITHIN_NS)  # a close keeps the stop out
 
     @property
     def is_in_auction(self) -> bool:
@@ -584,6 +595,10 @@ class State(Struct):
     """In the copy that works without the log: since when. Otherwise 0."""
     entry_ban: str = ""
     """Why the worker allows no entries; empty if it does."""
+    buying_power: Decimal | None = None
+    """The broker's latest figure, less the entries that were sent since; None if it states none."""
+    buying_power_at: int = 0
+    """When it was read; 0 if an order has changed since."""
     paused_at: int = 0
     """When an operator last paused the book."""
     killed_at: int = 0

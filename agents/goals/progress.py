@@ -10,14 +10,14 @@ from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions
+from quorum.agents.goals import auctions, missed
 from quorum.agents.goals.adoption import size_trims, state_levels
 from quorum.agents.goals.levels import atr_distance, tightest
 from quorum.agents.goals.votes import backing
 from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.state.trading import Ending, Lot, Managed, Order, SizedLeg, Terms, Trade, Why
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.schemas.events.execution import AT_LIMIT, NO_ROOM, PASSED, OrderFilled
+from quorum.schemas.events.execution import AT_LIMIT, DECLINED, NO_ROOM, PASSED, OrderFilled
 from quorum.schemas.events.targets import Levels
 
 _IN_WORDS: dict[Why, str] = {
@@ -38,6 +38,8 @@ _IN_WORDS: dict[Why, str] = {
 def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
     """Want nothing more on one side until the next target. A stop entry on the other side goes on."""
     goal, trade = holding.goal, holding.trade
+    if goal.side == side and why in ("passed", "time limit"):
+        missed.report_unreached(desk, holding, _IN_WORDS[why])
     others = [leg for leg in goal.adds if leg.side != side]
     if goal.side == side or len(others) < len(goal.adds):
         goal.adds, holding.lead.signal.spent_side = others, side
@@ -112,6 +114,7 @@ def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
 def pass_time(desk: Desk, holding: Holding) -> None:
     """End a goal at its time limit, or schedule a clock tick for that."""
     if holding.goal.lapses_at <= desk.now:
+        missed.report_unreached(desk, holding, _IN_WORDS["time limit"])
         drop_entries(holding)
     desk.wake(holding.goal.lapses_at, holding)
     target = holding.goal.target
@@ -137,8 +140,11 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
     If a limit or the balance has left no room for its rest, it counts as complete. After a halt, and for an entry at
     the market, what is missing is sized anew, because it may be long until it is placed. But if the price has passed a
     level of the market entry that was to open a trade, that trade is over, as if it had filled and closed at once.
+    An entry that the account cannot take is dropped.
     """
     goal, terms, trade = holding.goal, entry.terms, holding.trade
+    if goal.side != terms.side and not (entry.has_filled or terms.limit or terms.trigger):
+        missed.report(desk, holding, terms.side, "the signal has ended before the venue filled the order")
     has_passed = reason == PASSED and goal.unit == "fraction" and not entry.is_canceling
     for leg in (goal.now, *goal.adds):
         if leg is None or not terms.is_entry(leg.side, leg.limit, leg.trigger):
@@ -149,6 +155,8 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
             trade.size, goal.adds = max(trade.size, leg.size), [each for each in goal.adds if each is not leg]
         elif has_passed and leg is goal.now and not holding.reach(leg.side):
             drop_leg(desk, holding, leg, "passed")
+        elif reason.startswith(DECLINED) and not entry.is_canceling:
+            drop_leg(desk, holding, leg)
         elif leg.schedule and not entry.is_canceling:
             continue
         elif is_tried_once(holding, leg):

@@ -62,9 +62,10 @@ class Account(Section, frozen=True, kw_only=True):
     """Name that tells several accounts at one exchange apart. Each has its own keys."""
     testnet: bool = False
     """Trade play money at the venue's testnet, demo or paper account. It has its own keys."""
-    auctions: bool = True
+    auctions: bool | None = None
     """Send trades at the open or the close to the exchange's auctions, for US stocks at Alpaca and IB. Otherwise they
-    are ordinary orders, sent at the open or 30 s before the close."""
+    are ordinary orders, sent at the open or 30 s before the close. By default it is on at IB and off at Alpaca, where
+    it needs the Elite Smart Router."""
     max_order_notional: Capital
     """Maximum notional of an entry, in the book's currency."""
     max_position_notional: Capital
@@ -84,6 +85,11 @@ class Account(Section, frozen=True, kw_only=True):
         """Identifies the account among those of all books: `binance`, `binance_savings`, `okx_testnet`, `ib`."""
         venue = self.exchange if self.kind == "ccxt" else self.kind
         return "_".join(filter(None, (venue, self.profile, "testnet" if self.testnet else "")))
+
+    @property
+    def uses_auctions(self) -> bool:
+        """Whether orders go to the auctions of a venue that has them."""
+        return self.exchange != "alpaca" if self.auctions is None else self.auctions
 
     def tightened(self, other: Account) -> Account:
         """Return this account with the lower of both accounts' limits."""

@@ -10,7 +10,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event, Record
 from quorum.schemas.fields import (
     MIN_SIZE,
     Amount,
@@ -64,8 +64,22 @@ REMOVED = "the rule has removed it"
 """The only reason for which an executor cancels the last stop of an open position."""
 NO_ROOM = "max_notional or the balance leaves no room for it"
 """Reason for which Quorum's executor cancels an entry of which it can send nothing."""
+NO_POWER = "the account's buying power leaves no room for more"
+"""Reason for which it cancels the rest of an entry that it has cut."""
+DECLINED = "declined: "
+"""How its reason begins if the account cannot take an entry at all. The book does not try that entry again."""
 OPPOSED = "the book holds the other side"
 """Reason for which a stop entry is canceled when it triggers."""
+
+
+class Trail(Record, frozen=True, kw_only=True):
+    """How far behind the best price the book keeps a stop."""
+
+    distance: DecimalLevel | None = None
+    percent: DecimalLevel | None = None
+    """Alternative to `distance`: percent of the best price."""
+    after_gain: DecimalLevel | None = None
+    """Distance from the entry's first fill that the price must reach before the stop follows it."""
 
 
 class OrderRequested(Event, frozen=True, kw_only=True):
@@ -117,6 +131,9 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Set on an entry or an exit that is meant for the coming opening or closing auction, about 15 minutes before it.
     If the venue has such orders, send one before its cut-off. Otherwise hold it until `place_from` like any other:
     that is the open, or 30 s before the close."""
+    trails: tuple[Trail, ...] = ()
+    """Set on a stop that follows ticks. Executors ignore it, because the book replaces the stop as prices move. The
+    simulated exchange needs it where it has only bars."""
 
     @property
     def auction_at(self) -> int:

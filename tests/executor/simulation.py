@@ -81,7 +81,7 @@ def _abilities(seed: int) -> dict[str, bool]:
     is_like_alpaca = able["has_unique_ids"] and list(KINDS)[seed % len(KINDS)] == "margin"
     is_broker = KINDS[list(KINDS)[seed % len(KINDS)]]["kind"] in ("margin", "future")
     able["has_fence"] = is_broker and not is_like_alpaca and seed % 4 > 0
-    return able | {"locks_position": is_like_alpaca, "is_one_sided": is_like_alpaca}
+    return able | {"locks_position": is_like_alpaca, "is_one_sided": is_like_alpaca, "has_ioc": not is_like_alpaca}
 
 
 class Session:

@@ -109,14 +109,16 @@ class World:
         """What happens while the executor waits for the log."""
         self.driver: Driver | None = None
         self._submitted = self._journaled = self._seq = 0
+        hours = {"calendar": book.pop("calendar")} if "calendar" in book else {}
         instruments = [
             {"id": key, "lot_size": str(m.lot_size), "tick_size": str(m.tick_size), "multiplier": str(m.multiplier)}
+            | hours
             for key, m in self.markets.items()
         ]
         self.last_prices: dict[str, Decimal] = {}
         """The desk's last price at each approval."""
         risk = {"manual_trades": True} | book.pop("risk", {})
-        settings = make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book)
+        settings = make_book(instruments, models=book.pop("models", 0), risk=risk, **{"cash": str(PLENTY)} | book)
         self.desk = Desk(replace(settings, accounts={"x": account}))
         self._host = Host(self.desk)
         bar_ns = settings.features.bar_s * NS_PER_S

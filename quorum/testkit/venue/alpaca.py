@@ -118,8 +118,8 @@ class Alpaca(Dialect):
     def _quote(self, instrument: str) -> Row:
         """Return the last quote. It is current while the stock trades, and otherwise as old as its price."""
         last, quote = self.engine.tape[instrument][-1], self.engine.quotes[instrument]
-        at = self.engine.now() if self.engine.is_trading(instrument) else last.at
-        prices: Row = dict(t=_iso(at), bp=float(last.price), ap=float(last.price + quote.ask - quote.bid))
+        at, bid = (self.engine.now(), quote.bid) if self.engine.is_trading(instrument) else (last.at, last.price)
+        prices: Row = dict(t=_iso(at), bp=float(bid), ap=float(bid + quote.ask - quote.bid))
         return prices | dict.fromkeys(("bs", "as"), int(SIZE))
 
     def bars_of(self, instrument: str, length_s: int, since_s: int) -> list[Candle]:

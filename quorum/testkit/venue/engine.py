@@ -396,7 +396,7 @@ class Engine:
             own_price = placement.limit_price if is_maker else None
             self._depth[placement.instrument] = None if depth is None else depth - quantity
             self._execute(order, quantity, own_price or self._touch(placement), is_maker=own_price is not None)
-        if placement.time_in_force == "ioc":
+        if placement.time_in_force == "ioc" and self.markets[placement.instrument].has_ioc:
             self.end(order, "expired", "ioc")
 
     def _execute(self, order: Order, quantity: Decimal, price: Decimal, *, is_maker: bool) -> None:

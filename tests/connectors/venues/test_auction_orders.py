@@ -9,6 +9,7 @@ from typing import get_args
 import pytest
 
 from quorum.schemas.events.execution import Auction
+from quorum.testkit.venue.broker import Broker
 from tests.connectors.venues.rig import STOCK, ib_rig
 from tests.connectors.venues.rigs import RIGS
 
@@ -19,6 +20,8 @@ pytestmark = pytest.mark.slow
 def test_an_order_rests_until_its_auction_and_is_binding_after_the_cut_off(name: str) -> None:
     with ib_rig(STOCK) if name == "ib" else RIGS[name]() as rig:
         assert rig.venue.markets()[0].has_auctions
+        if isinstance(rig.engine, Broker):
+            rig.engine.is_elite = True
         for auction, limit in product(get_args(Auction), (0, 5010)):
             report = rig.place(order := rig.order(limit=limit, time_in_force=auction))
             rig.engine.cut_off = auction

@@ -14,6 +14,7 @@ from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.errors import ThrottledError, VenueError
 from quorum.schemas.venue import Refusal
+from quorum.testkit.venue.broker import Broker
 from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS, TIERED
@@ -50,7 +51,8 @@ def test_a_fill_is_reported_exactly(rig: Rig) -> None:
         assert getattr(trade, name) == getattr(fill, name)
     holdings = rig.venue.holdings()
     assert holdings.positions == rig.engine.holdings().positions
-    assert holdings.balances[rig.market.quote] == rig.engine.account.balances[rig.market.quote]
+    cash = rig.engine.cash if isinstance(rig.engine, Broker) else rig.engine.account.balances[rig.market.quote]
+    assert holdings.balances[rig.market.quote] == cash
     rig.wait(5)
     assert rig.venue.trades(rig.instrument, rig.engine.now()) == []
 

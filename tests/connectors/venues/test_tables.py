@@ -167,7 +167,7 @@ def test_a_recording_has_the_ids_of_alpacas_orders_but_not_of_its_account() -> N
 def test_a_passed_spot_stop_is_not_sent_to_bybit() -> None:
     with RIGS["bybit-spot"]() as rig:
         rig.place(rig.order())
-        rig.dialect.submit = submit = Mock(wraps=rig.dialect.submit)
+        rig.dialect.engine.submit = submit = Mock(wraps=rig.dialect.submit)
         for side, level in (("sell", 5100), ("sell", 5000), ("buy", 4900)):
             assert rig.refusal(rig.order(side, 1, stop=level)) == "would_trigger"
         submit.assert_not_called()
@@ -274,7 +274,7 @@ def test_a_passing_refusal_of_the_stop_does_not_cost_the_position(name: str, ans
         rig.dialect.submit = Mock(wraps=usual, side_effect=chain([DEFAULT], repeat(ResponseError(200, answer))))
         buy(world)
         world.run(20)
-        rig.dialect.submit = usual
+        rig.dialect.engine.submit = usual
         world.run(40)
         assert rig.engine.position(rig.instrument) > 1
         assert is_protected(world, world.key)
@@ -299,27 +299,27 @@ def test_the_trades_of_a_stop_that_okx_has_split_are_booked(state: str, parts: l
 
 
 def test_a_stock_that_alpaca_trades_only_by_day_orders_can_be_closed() -> None:
-    def submit(*terms: Any) -> Any:
-        if "gtc" in terms:
+    def submit(placements: Any, *, for_the_day: bool) -> Any:
+        if not for_the_day:
             raise ResponseError(422, {"code": 42210000, "message": "only day orders are allowed"})
-        return usual(*terms)
+        return usual(placements, for_the_day=for_the_day)
 
     with RIGS["alpaca"]() as rig:
-        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.submit
-        rig.dialect.submit = submit
+        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.engine.submit
+        rig.dialect.engine.submit = submit
         buy(world)
         world.run(30, 2)
         assert [each.side for each in rig.engine.fills] == ["buy", "sell"]
 
 
 def test_an_exit_outlasts_a_trading_halt_at_alpaca() -> None:
-    def submit(*terms: Any) -> Any:
-        if not any(terms[3:5]):
+    def submit(placements: Any, *, for_the_day: bool) -> Any:
+        if placements[0].order_type == "market":
             raise ResponseError(422, {"code": 42210000, "message": "market order rejected due to trading halt"})
-        return usual(*terms)
+        return usual(placements, for_the_day=for_the_day)
 
     with RIGS["alpaca"]() as rig:
-        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.submit
+        world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.engine.submit
         buy(world)
         world.run(3)
         rig.dialect.submit = submit

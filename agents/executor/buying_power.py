@@ -1,0 +1,38 @@
+"""Keeps entries within a broker's buying power, so that the last purchase of a rotation shrinks and is not refused.
+
+The broker's figure counts, since it knows the owner's other positions and orders. It is read again only if it is tight.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.common.money import UNLIMITED
+from quorum.agents.executor.state import POLL_NS, State
+from quorum.schemas.events.execution import Side
+
+SHORT_RESERVE = Decimal("1.03")
+"""Buying power that a short sale needs per dollar. Alpaca values it at 3 % above the ask."""
+AMPLE = 2
+"""Multiple of an entry's cost from which an older figure will do."""
+
+
+def available(state: State, side: Side) -> Decimal:
+    """Return the notional that an entry may have. It is infinite if the venue states no buying power."""
+    if state.buying_power is None:
+        return UNLIMITED
+    return state.buying_power if side == "buy" else state.buying_power / SHORT_RESERVE
+
+
+def must_be_read(state: State, side: Side, cost: Decimal) -> bool:
+    """Return whether the figure is too old to size an entry of this cost by."""
+    return available(state, side) < AMPLE * cost and state.now - state.buying_power_at >= POLL_NS
+
+
+def will_grow(state: State) -> bool:
+    """Return whether an order is about to free some: a sale, or a purchase that is reserved at its limit."""
+    return any(
+        any(order.is_market_exit and order.request.place_from <= state.now for order in inst.orders.values())
+        or any(placed.is_immediate for placed in inst.live.values())
+        for inst in state.instruments.values()
+    )

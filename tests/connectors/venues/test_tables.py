@@ -167,7 +167,7 @@ def test_a_recording_has_the_ids_of_alpacas_orders_but_not_of_its_account() -> N
 def test_a_passed_spot_stop_is_not_sent_to_bybit() -> None:
     with RIGS["bybit-spot"]() as rig:
         rig.place(rig.order())
-        rig.dialect.engine.submit = submit = Mock(wraps=rig.dialect.submit)
+        rig.dialect.submit = submit = Mock(wraps=rig.dialect.submit)
         for side, level in (("sell", 5100), ("sell", 5000), ("buy", 4900)):
             assert rig.refusal(rig.order(side, 1, stop=level)) == "would_trigger"
         submit.assert_not_called()
@@ -274,7 +274,7 @@ def test_a_passing_refusal_of_the_stop_does_not_cost_the_position(name: str, ans
         rig.dialect.submit = Mock(wraps=usual, side_effect=chain([DEFAULT], repeat(ResponseError(200, answer))))
         buy(world)
         world.run(20)
-        rig.dialect.engine.submit = usual
+        rig.dialect.submit = usual
         world.run(40)
         assert rig.engine.position(rig.instrument) > 1
         assert is_protected(world, world.key)
@@ -322,10 +322,10 @@ def test_an_exit_outlasts_a_trading_halt_at_alpaca() -> None:
         world, usual = World(rig.engine, rig.venue, rig.wait), rig.dialect.engine.submit
         buy(world)
         world.run(3)
-        rig.dialect.submit = submit
+        rig.dialect.engine.submit = submit
         close(world)
         world.run(120, 3)
-        rig.dialect.submit = usual
+        rig.dialect.engine.submit = usual
         world.run(30, 3)
         assert [each.side for each in rig.engine.fills] == ["buy", "sell"]
 

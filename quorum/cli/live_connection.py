@@ -6,12 +6,12 @@ import os
 import socket
 import time
 from importlib.util import find_spec
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
-from quorum.cli.printing import fail, say
+from quorum.cli.printing import fail, say, tell
 from quorum.display.output import printable
 from quorum.runtime.command_envelope import envelope
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import KafkaError, QuorumError
 
 if TYPE_CHECKING:
     from quorum.agents.desk import Desk
@@ -27,6 +27,8 @@ NOT_TAKEN = 5
 """Exit code: the command is in the journal, but the book's desk has not processed it yet."""
 NOT_CLOSED = 6
 """Exit code: the desk is closing orders and positions, but some are still open."""
+TELLTALE_TOPICS = "risk-decisions", "verdict-requests", "paper-fills", "paper-accounts"
+"""A broker with one of these is Quorum's. Any other system may have topics called `orders` or `alerts`."""
 
 
 def cluster() -> Kafka:
@@ -52,21 +54,33 @@ def log_of(book: str) -> EventLog:
 def live_logs(book: str = "") -> list[EventLog]:
     """Return the logs that may have this book, or any book. There is at least one.
 
-    Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if one runs.
-    Raises QuorumError if the only embedded books have other names, or if there is neither one nor a Kafka client.
+    Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if it has
+    Quorum's topics. Raises QuorumError if the only embedded books have other names, or if there is neither one nor a
+    way to Kafka.
     """
-    own: list[EventLog] = [*_embedded_logs(book)]
-    if own and (book or not _has_local_broker()):
-        return own
-    if book and (others := _embedded_logs("")) and not _has_local_broker():
-        raise QuorumError(f"no book {book!r} is running; running books: {', '.join(each.book for each in others)}")
-    if not is_kafka_chosen() and find_spec("confluent_kafka") is None:
-        from quorum.connectors.extras import not_installed
-        from quorum.streams.embedded.store import books_folder
+    if is_kafka_chosen():
+        return [kafka_log()]
+    from quorum.connectors.extras import not_installed
+    from quorum.streams.embedded.store import books_folder
 
-        lacking = not_installed("confluent_kafka", "live")
-        raise QuorumError(f"`quorum paper` has no book in {books_folder()}, and for books on Kafka, {lacking}")
-    return [*own, kafka_log()]
+    own: list[EventLog] = [*_embedded_logs(book)]
+    if own and book:
+        return own
+    if (broker := _local_broker()) == "ours":
+        return [*own, kafka_log()]
+    if others := _embedded_logs(""):
+        if broker == "silent":
+            tell("a local broker does not answer, and is left out; if it has books, set QUORUM_KAFKA_BOOTSTRAP")
+        if book:
+            raise QuorumError(f"no book {book!r} is running; running books: {', '.join(each.book for each in others)}")
+        return own
+    no_book = f"`quorum paper` has no book in {books_folder()}"
+    if find_spec("confluent_kafka") is None:
+        raise QuorumError(f"{no_book}, and for books on Kafka, {not_installed('confluent_kafka', 'live')}")
+    if broker == "foreign":
+        advice = "start a book, or name its cluster in QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_NAMESPACE"
+        raise KafkaError(f"{no_book}, and the local broker lacks Quorum's topics; {advice}")
+    return [kafka_log()]
 
 
 def watched_logs() -> list[EventLog]:
@@ -74,13 +88,11 @@ def watched_logs() -> list[EventLog]:
     from quorum.streams.embedded.log import EmbeddedLog
 
     moving = EmbeddedLog.moving()
-    is_local = moving and not is_kafka_chosen() and not _has_local_broker()
+    is_local = moving and not is_kafka_chosen() and _local_broker() != "ours"
     return [*(_embedded_logs("") if is_local else live_logs()), *moving]
 
 
 def _embedded_logs(book: str) -> list[EmbeddedLog]:
-    if is_kafka_chosen():
-        return []
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.monitoring import logs
 
@@ -88,12 +100,21 @@ def _embedded_logs(book: str) -> list[EmbeddedLog]:
     return [each for each in [EmbeddedLog.of(book)] if each.has_book] if book else EmbeddedLog.all()
 
 
-def _has_local_broker() -> bool:
-    from quorum.streams.kafka.settings import Kafka
+def _local_broker() -> Literal["none", "ours", "foreign", "silent"]:
+    """Return what listens at Kafka's default address. A `silent` one may be busy, need a login, or be no broker."""
+    from quorum.streams.kafka.settings import kafka_from
 
-    host, _, port = Kafka().bootstrap.rpartition(":")
+    kafka = kafka_from()
+    host, _, port = kafka.bootstrap.rpartition(":")
     with socket.socket() as probe:
-        return find_spec("confluent_kafka") is not None and probe.connect_ex((host, int(port))) == 0
+        if find_spec("confluent_kafka") is None or probe.connect_ex((host, int(port))):
+            return "none"
+    from quorum.streams.kafka.cluster import ABSENT, ABSENT_TIMEOUT_S, Cluster
+
+    refused = Cluster(kafka).refused(map(kafka.name, TELLTALE_TOPICS), ABSENT_TIMEOUT_S)
+    if len(refused) < len(TELLTALE_TOPICS):
+        return "ours"
+    return "foreign" if ABSENT in refused.values() else "silent"
 
 
 def running_book(name: str) -> Book:
@@ -138,11 +159,6 @@ def send(event: Command, wait_s: float) -> int:
         fail(printable(sentence), code={"sent": NOT_YET, "journaled": NOT_TAKEN, "closing": NOT_CLOSED}[done.status])
     say(sentence)
     return done.seq
-
-
-def money(*, is_testnet: bool) -> str:
-    """Return what a book's accounts hold."""
-    return "play money" if is_testnet else "REAL MONEY"
 
 
 def kafka_log() -> EventLog:

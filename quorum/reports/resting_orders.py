@@ -26,10 +26,12 @@ def track(placements: dict[str, Placed], event: PlacementStarted | PlacementChan
     elif isinstance(event, OrderFilled):
         if placed := placements.get(event.cause):
             placements[event.cause] = placed._replace(left=subtract(placed.left, event.quantity))
-    elif (placed := placements.pop(event.placement, None)) and event.status not in DONE:
-        if event.order and event.quantity:  # only a stop without fills is amended
+    else:
+        placed = placements.pop(event.placement, None)
+        if event.order and event.quantity:  # only a stop without fills is amended; its start may be too old to be read
             placed = Placed(event.order, event.quantity)
-        placements[event.placement] = placed._replace(is_open=event.status == "open")
+        if placed and event.status not in DONE:
+            placements[event.placement] = placed._replace(is_open=event.status == "open")
 
 
 def resting(placements: dict[str, Placed], order: str) -> Decimal:

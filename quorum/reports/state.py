@@ -22,7 +22,8 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderRequested
 
 Status = Literal["running", "halted", "paused", "closing", "killed", "stopped", "retired"]
-State = Literal[Status, "behind", "no worker", "no venue"]
+PriceState = Literal["no prices", "stale prices", "market closed"]
+State = Literal[Status, PriceState, "behind", "no worker", "no venue"]
 QuestionEnd = ConsensusReached | ConsensusFailed | QuestionScreened
 
 

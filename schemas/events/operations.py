@@ -5,7 +5,7 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Annotated
 
-from quorum.schemas.base import Event, derived_event
+from quorum.schemas.base import Event, Record, derived_event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.notices import NoticeKind, Severity
 from quorum.schemas.fields import FEW, Amount, Blob, Count, Label, Name, Note, Text, TimeOrZero
@@ -48,6 +48,34 @@ class StrategySaved(StateSaved, frozen=True, kw_only=True):
     """A snapshot of a live strategy, and of its replica of the desk, after journal entry `seq`."""
 
 
+class PositionValue(Record, frozen=True, kw_only=True):
+    """An open position at its latest price."""
+
+    instrument: Name
+    price: float
+    priced_at: TimeOrZero
+    """When that price occurred at its source."""
+    unrealised_pnl: Decimal
+    """In the book's currency."""
+
+
+class BookValue(Record, frozen=True, kw_only=True):
+    """A book at its latest prices, whether those came from bars, quotes or trades."""
+
+    equity: Decimal
+    profit: Decimal
+    """Since the book began, after fees."""
+    priced_at: TimeOrZero = 0
+    """Time of the oldest of its positions' prices, or in a flat book of its instruments'; 0 if it has none."""
+    stale: Annotated[tuple[Name, ...], FEW] = ()
+    """Instruments that have no current price although their market is open; at most the first 20."""
+    stale_count: Count = 0
+    opens_at: TimeOrZero = 0
+    """If all its markets are closed, when the first one opens; otherwise 0."""
+    positions: Annotated[tuple[PositionValue, ...], FEW] = ()
+    """At most the first 20."""
+
+
 class JournalProcessed(Event, frozen=True, kw_only=True):
     """A desk has processed the journal up to and including `seq` and published everything that follows from it."""
 
@@ -71,6 +99,8 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """Flat instruments in which it awaits a new signal before it enters a side again; at most the first 20."""
     positions: dict[Name, Decimal] | None = None
     """Signed quantities by instrument; null if there are more than 20. They overrule those on `portfolio`."""
+    valuation: BookValue | None = None
+    """Null before the book has settings."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

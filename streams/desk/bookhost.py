@@ -28,11 +28,10 @@ from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.fields import LATEST_NS, MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.streams.desk.progress import processed
+from quorum.streams.desk.valuation import MOST_NAMED, value_of
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
-MOST_NAMED = 20
-"""Maximum number of instruments in each list of a progress record."""
 Repeatable = OrderRequested | CancelRequested | ActionApplied
 """A write-off is not among them: repeated late, it could take another position out of the book."""
 
@@ -235,6 +234,7 @@ class BookHost:
             working_orders=sum(len(each.orders.working) + len(each.orders.protective) for each in listed),
             manual=tuple(each.name for each in listed if each.goal.request)[:MOST_NAMED],
             locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
+            valuation=value_of(desk) if desk else None,
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
@@ -242,7 +242,8 @@ class BookHost:
 
         Estimates and the state are left out, because they may be absent.
         """
-        ignored = "bars_needed", "warm_at", "gross_quantity", "positions", "working_orders", "manual", "locked"
+        state = "gross_quantity", "positions", "working_orders", "manual", "locked", "valuation"
+        ignored = "bars_needed", "warm_at", *state
         own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
         return own == published
 

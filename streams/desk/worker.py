@@ -35,7 +35,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_position, newest_progress, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.monitoring.metrics import DeskMeter
+from quorum.streams.monitoring.metrics import DeskMeter, show_value
 from quorum.streams.raw_records import Record, refusal
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
@@ -110,6 +110,7 @@ class DeskPartition:
         for name, host in self.hosts.items():
             if host.seq > before.get(name, 0):
                 self._progress[name] = host.processed()
+                show_value(self._progress[name])
         self._forget_retired()
 
     def _report(self, sent: int) -> None:

@@ -286,8 +286,11 @@ class Host(Part):
 
     def _progress(self) -> Written:
         """Return the desk's report, if it has taken entries since the last one. It ends each commit of its output."""
-        is_due, self._has_decided = self._has_decided, False
-        return [(PROGRESS, self.trading.desk.processed())] if is_due else []
+        if not self._has_decided:
+            return []
+        self._has_decided, progress = False, self.trading.desk.processed()
+        metrics.show_value(progress)
+        return [(PROGRESS, progress)]
 
     def _sequence(self, records: Iterable[Record], now: int) -> tuple[list[Event], list[RecordRefused]]:
         """Return the entries of the records that concern the book, and the dead letters of those that are refused."""

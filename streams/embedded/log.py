@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from quorum.agents.common.snapshot import NEVER
+from quorum.reports.timeline.spilled_events import Shelf
 from quorum.runtime.thread_priority import give_way
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import RecordRefused, StateSaved
@@ -26,13 +29,14 @@ from quorum.schemas.topics import (
     topic_for,
 )
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.embedded.cache import CACHE, Cache
 from quorum.streams.embedded.inbox import Inbox
 from quorum.streams.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
 from quorum.streams.event_log import E, EventLog
 from quorum.streams.journal.intake import PUBLIC
 from quorum.streams.ops.command_outcome import Outcome
-from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower
-from quorum.streams.ops.overview import Watcher
+from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower, OrderTopic
+from quorum.streams.ops.overview import NEWEST, Watcher
 from quorum.streams.raw_records import read_head
 
 if TYPE_CHECKING:
@@ -51,6 +55,10 @@ MAX_RECENT = 20_000
 MIN_WINDOW, MAX_WINDOW = 2_000, 500_000
 """Bounds of the journal entries that a follower loads."""
 MAX_SKEW_NS = NS_PER_MIN
+SAVE_EVERY_NS = 3 * NS_PER_HOUR
+"""Interval at which the follower of the web UI saves its state."""
+WATCHED = (*NEWEST, "signals")
+"""Topics of the saved overview."""
 
 
 class EmbeddedLog(EventLog):
@@ -58,6 +66,7 @@ class EmbeddedLog(EventLog):
 
     def __init__(self, folder: Path) -> None:
         self.store, self.book, self.where = Store(folder), folder.name, str(folder)
+        self._following = threading.Semaphore()
         self.inbox: Inbox | None = None
         """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
         self.on_commit: Callable[[Sequence[Event], int], None] | None = None
@@ -134,7 +143,12 @@ class EmbeddedLog(EventLog):
         return EmbeddedWatcher(self.store, newest)
 
     def follower(self, history_s: float) -> EmbeddedFollower:
-        return EmbeddedFollower(self.store, history_s)
+        is_first = self.store.is_owned and self._following.acquire(blocking=False)
+        return (
+            SavedFollower(self.store, history_s, self._following.release)
+            if is_first
+            else EmbeddedFollower(self.store, history_s)
+        )
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
         answers = list(self.events(FILLS, book))  # first, so that none answers an order that is not read
@@ -198,15 +212,24 @@ class EmbeddedTail:
 
 
 class EmbeddedWatcher(Watcher):
-    """Reads its topics from their start, so the overview is never partial."""
+    """Reads its topics from their start, or continues the saved overview of all topics, so it is never partial."""
 
     def __init__(self, store: Store, newest: Mapping[str, int] | None) -> None:
         super().__init__(newest)
         self._store, self._cursor = store, Cursor(store, dict.fromkeys(self._newest, 0))
 
     def __enter__(self) -> Self:
+        may_continue = self._store.newest_manifest() and set(WATCHED).issuperset(self._newest)
+        if may_continue and (saved := Cache(self._store, "overview").load()):
+            self.overview, self._cursor.after = saved
         self._read()
         return self
+
+    @classmethod
+    def save(cls, store: Store) -> None:
+        """Bring the saved overview up to date, so that no watcher has to read archived rows."""
+        watcher = cls(store, dict.fromkeys(WATCHED, 0)).__enter__()
+        Cache(store, "overview").save((watcher.overview, watcher._cursor.after))  # noqa: SLF001 - the same class
 
     def __exit__(self, *_: object) -> None:
         self._store.close()
@@ -218,11 +241,13 @@ class EmbeddedWatcher(Watcher):
     def _read(self) -> None:
         last = self._store.last(JOURNAL)  # before the progress, which is written with it
         for row in chain.from_iterable(self._cursor.catch_up()):
+            give_way()
             self.overview.apply(self._store.event(row))
         if last:
             head = read_head(last.value)
             self.overview.at_end_of_journal({head.book: head.seq}, last.written_at)
-            self.overview.books[head.book].is_moving = self._store.is_moving
+            view = self.overview.books[head.book]
+            view.is_moving, view.is_down = self._store.is_moving, self._store.is_down
 
 
 class EmbeddedFollower(Follower):
@@ -261,12 +286,25 @@ class EmbeddedFollower(Follower):
         cursor.after = {topic: 0 for topic in READ if topic != JOURNAL} | {DEAD_LETTERS: letters, REQUESTS: start}
         for rows in cursor.catch_up():
             self._sort(rows)
+            if len(rows) == PAGE and rows[-1].position < start:
+                self._shelve()
         for entries in store.entries(decode_own, start, end):
             self._on_entries(entries)
             self.apply(())
         cursor.after[JOURNAL] = end
         for rows in cursor.catch_up():
             self.apply(rows)
+
+    def _shelve(self) -> None:
+        """Move the old decisions that were read to the shelf. Those of a year would not fit into memory."""
+        for book, events in list(self._pending.items()):
+            complete = self._processed[book] - 1
+            self._pending[book] = [each for each in events if each.seq <= complete]
+            self.apply(())
+            self._pending[book] += (each for each in events if each.seq > complete)
+            if timeline := self.timelines.get(book):
+                timeline.forget_before(complete)
+                timeline.first_seq = self._skipped[book] + 1
 
     def _sort(self, records: Sequence[Row]) -> None:
         entries, written_at = [], 0
@@ -280,3 +318,41 @@ class EmbeddedFollower(Follower):
         if entries:
             self._on_entries(entries)
             self.overview.at_end_of_journal({entries[-1].book: entries[-1].seq}, written_at)
+
+
+class SavedFollower(EmbeddedFollower):
+    """The follower in the book's own process. It continues from its saved state, however old the book is."""
+
+    _STATE = ("timelines", "overview", "alerts", "dead_letters", "orders", "_pending", "_journaled", "_processed")
+
+    def __init__(self, store: Store, history_s: float, on_close: Callable[[], None]) -> None:
+        """Only one at a time may use the files. `on_close` lets the next one have them."""
+        super().__init__(store, history_s)
+        self._cache, self._on_close, self._save_at = Cache(store, "timeline"), on_close, NEVER
+
+    def close(self) -> None:
+        super().close()
+        self._on_close()
+
+    def apply(self, records: Sequence[Row]) -> None:
+        super().apply(records)
+        if records and records[-1].written_at >= self._save_at and not self.unreadable:
+            self._save_at = records[-1].written_at + SAVE_EVERY_NS
+            state = {name: getattr(self, name) for name in self._STATE}
+            self._cache.save((self._history_ns, self._cursor.after, state))
+
+    def _load(self) -> None:
+        history_ns, after, state = self._cache.load() or (None, {}, {})
+        if history_ns == self._history_ns:
+            vars(self).update(state)
+            self._cursor.after = after
+            for rows in self._cursor.catch_up():
+                self.apply(rows)
+        else:
+            self._cache.delete()  # it must not meet the new shelves
+            self.orders[self._store.folder.name] = OrderTopic(Shelf(self._store.folder / CACHE / "orders.sqlite"))
+            super()._load()
+        self._save_at = 0
+
+    def _new_shelf(self) -> Shelf:
+        return Shelf(self._store.folder / CACHE / "decisions.sqlite")

@@ -2,34 +2,41 @@
 
 A commit is on the disk before it returns. Any number of processes may read the file and append inputs, but only the one
 that holds the folder's lock decides. A sealed file takes no more events from anyone, which is how a book moves away.
+Old rows move to Parquet files, which the table `parts` lists. Readers get them from there without asking.
 """
 
 from __future__ import annotations
 
+import json
 import secrets
 import sqlite3
 import threading
 import time
 import weakref
+from bisect import bisect_right
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from itertools import count, groupby, islice
+from contextlib import closing, contextmanager, suppress
+from heapq import merge
+from itertools import chain, count, groupby, islice
 from math import inf
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.user_folders import user_path
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
-from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
+from quorum.schemas.topics import BOOKS, CONTROL, EXECUTORS, FILLS, JOURNAL, ORDERS, PAPER_FILLS, TOPIC_OF, TOPICS
+from quorum.streams.embedded.parts import MANIFESTS, Lake, PartFile, rows_of
+from quorum.streams.embedded.parts import Row as Row  # noqa: PLC0414 - part of this interface
 from quorum.streams.journal.intake import PUBLIC
 
 T = TypeVar("T")
-FILE = "log.sqlite"
-FORMAT = 1
+FILE, LOCK = "log.sqlite", "lock"
+FORMAT, FORMAT_WITH_PARTS = 1, 2
+"""A version that knows no parts must refuse a file that has lost rows to them."""
 PAGE = 2_000
 """Rows per query. No reader keeps a transaction open, because that would let the write-ahead log grow."""
 POLL_S = 0.1
@@ -43,6 +50,17 @@ INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name !
 """Topics that the host reads. It journals the paper account's answers as it writes them."""
 _KEYED = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
+_KEPT = frozenset({BOOKS, CONTROL, ORDERS, FILLS})
+"""Topics that stay here after they are archived. Settings and a real account never depend on another file."""
+OVERLAP_ROWS = 200
+"""Number of each topic's archived rows that stay, so that a look at the end of a quiet topic opens no part."""
+PRUNED_ROWS = 500
+"""Rows deleted in one transaction, for which the desk may have to wait."""
+_PARTS = (
+    "CREATE TABLE IF NOT EXISTS parts (name PRIMARY KEY, sha256, topic, stream, segment, last, place)",
+    "CREATE INDEX IF NOT EXISTS by_last ON parts (topic, last)",
+    f"PRAGMA user_version = {FORMAT_WITH_PARTS}",
+)
 _SCHEMA = """
 BEGIN;
 CREATE TABLE events (
@@ -72,15 +90,7 @@ _LARGE_BYTES = 4_096
 """Size from which a row has a statement of its own. A cached statement keeps a copy of its last values."""
 _CACHED_STATEMENTS = 40
 _LAST = 1 << 62
-
-
-class Row(NamedTuple):
-    """A stored event. Positions grow across all topics, and `written_at` is in ns."""
-
-    position: int
-    topic: str
-    written_at: int
-    value: bytes
+_position = attrgetter("position")
 
 
 def books_folder() -> Path:
@@ -100,6 +110,9 @@ class Store:
     def __init__(self, folder: Path) -> None:
         """Nothing is opened or created yet."""
         self.folder, self._path = folder, folder / FILE
+        self.lake = Lake(folder)
+        self._decoded: dict[PartFile, list[Row]] = {}
+        self._own_ends: dict[str, int] | None = None
         self._idle: list[sqlite3.Connection] = []
         self._writing = threading.Lock()
         self._cursors: tuple[Cursor, ...] = ()
@@ -121,6 +134,16 @@ class Store:
         """Whether the file is sealed, and its book does not run elsewhere yet."""
         return self.exists and bool(self.fact("moved_to")) and not self.fact("arrived")
 
+    @property
+    def lake_id(self) -> str:
+        """Names this history. A restored backup has its own, so it cannot overwrite what the original has archived."""
+        return str(self.fact("lake_id") or self.fact("id"))
+
+    @property
+    def is_owned(self) -> bool:
+        """Whether this process decides."""
+        return bool(self._owned)
+
     def close(self) -> None:
         """Close the connections that are not in use. A later call opens new ones."""
         _close(self._idle)
@@ -129,20 +152,34 @@ class Store:
     def owned(self, *, wait: bool = False) -> Iterator[None]:
         """Create the file if it is missing, and be the only process that decides. Raises AlreadyRunningError."""
         self.folder.mkdir(0o700, parents=True, exist_ok=True)
-        with (self.folder / "lock").open("ab") as lock:
+        with (self.folder / LOCK).open("ab") as lock, (self.folder / "alive").open("ab") as alive:
             try:
                 lock_file(lock, wait=wait)
             except BlockingIOError:
                 raise AlreadyRunningError(
                     f"{self.folder}: another process runs this book; see `quorum status`, or stop that one first"
                 ) from None
+            lock_file(alive, wait=True)  # `is_down` tries this lock, since trying the other could make a start fail
             if not self.exists:
                 self._create()
+            if self.fact("lake_id") == "":
+                self.set_fact("lake_id", secrets.token_hex(8))
+            self._own_ends = self._ends()
             self._owned = {path: path.stat().st_ino for path in (self._path, Path(lock.name))}
             try:
                 yield
             finally:
-                self._owned = {}
+                self._owned, self._own_ends = {}, None
+
+    @property
+    def is_down(self) -> bool:
+        """Whether it is certain that no process owns the file."""
+        try:
+            with (self.folder / "alive").open("rb") as alive:
+                lock_file(alive)
+        except OSError:
+            return False
+        return True
 
     def _check_owned(self, now: int) -> None:
         """Raise ReplacedError if the file or its lock is gone: writes would still succeed, beside a second process."""
@@ -206,7 +243,7 @@ class Store:
         )
         try:
             connection.executescript("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA cache_size = -512;")
-            if connection.execute("PRAGMA user_version").fetchone()[0] != FORMAT:
+            if connection.execute("PRAGMA user_version").fetchone()[0] not in (FORMAT, FORMAT_WITH_PARTS):
                 raise LogError(f"{self._path}: not a log of this version of Quorum; use the version that wrote it")  # noqa: TRY301
         except BaseException:
             connection.close()
@@ -284,12 +321,133 @@ class Store:
         if self.fact(name) != value:
             self._query("INSERT OR REPLACE INTO facts VALUES (?, ?)", name, value)
 
+    def copy_to(self, path: Path) -> None:
+        """Write the file as of its last commit to a new one. No writer waits for that. Raises sqlite3.Error."""
+        with closing(self._connect()) as connection:
+            connection.execute("VACUUM INTO ?", [str(path.absolute())])
+
+    # Archiving, which only the owner does
+
+    def row_after_bytes(self, first: int, size: int) -> Row | None:
+        """Return the row with which the events from a position on reach a size. Keyed topics are never archived."""
+        sums = "SELECT position, sum(length(value)) OVER (ORDER BY position) AS size FROM events"
+        found = f"SELECT position FROM ({sums} WHERE position >= ? AND +slot IS NULL) WHERE size >= ? LIMIT 1"  # noqa: S608
+        return next(map(Row._make, self._query(f"{_SELECT} WHERE position = ({found})", first, size)), None)
+
+    def rows_between(self, first: int, last: int) -> Iterator[tuple[Row, str]]:
+        """Yield the rows to archive, each with the `stream` of its file."""
+        sql = "SELECT position, topic, written_at, value, stream FROM events WHERE position BETWEEN ? AND ?"
+        for start in range(first, last + 1, PAGE):
+            for *row, stream in self._query(f"{sql} AND +slot IS NULL", start, min(start + PAGE - 1, last)):
+                yield Row(*row), "" if stream is None or _is_public(stream) else stream
+
+    def add_segment(self, files: Sequence[PartFile]) -> None:
+        """List a segment's files, which must be on the disk. From then on their rows are read from them."""
+        ends, last = dict(self._ends()), max(each.last for each in files)
+        for topic in {each.topic for each in files} - _KEPT:
+            if found := self._nth_newest("topic", topic, OVERLAP_ROWS, last):
+                ends[topic] = max(ends.get(topic, 0), found)
+        with self._writing, self._connection() as connection:
+            for statement in ("BEGIN IMMEDIATE", *_PARTS):
+                connection.execute(statement)
+            connection.executemany("INSERT INTO parts VALUES (?, ?, ?, ?, ?, ?, ?)", files)
+            connection.execute("INSERT OR REPLACE INTO facts VALUES ('archived', ?)", [json.dumps(ends)])
+            connection.execute("COMMIT")
+        self._own_ends = ends
+
+    def prune(self) -> Iterator[None]:
+        """Delete the archived rows, and yield after each transaction. SQLite uses their room for new ones.
+
+        Each stream of market data and texts keeps a page, however old, because its feed continues from there.
+        """
+        for topic, end in self._ends().items():
+            streams = (
+                self._query("SELECT DISTINCT stream FROM events WHERE stream NOT NULL") if topic == JOURNAL else ()
+            )
+            ends = {name: self._nth_newest("stream", name, PAGE) for (name,) in streams if _is_public(name)}
+            sql = "SELECT position, stream FROM events WHERE topic = ? AND position > ? AND position <= ?"
+            after = 0
+            while rows := self._query(f"{sql} ORDER BY position LIMIT ?", topic, after, end, PRUNED_ROWS):
+                after, old = rows[-1][0], [position for position, stream in rows if position <= ends.get(stream, end)]
+                with self._writing:
+                    self._query("DELETE FROM events WHERE position IN (SELECT value FROM json_each(?))", str(old))
+                self._query("PRAGMA wal_checkpoint(PASSIVE)")  # or the desk would have to
+                yield
+
+    def _nth_newest(self, column: str, name: str, skipped: int, last: int = _LAST) -> int:
+        sql = f"SELECT position FROM events WHERE {column} = ? AND position <= ? ORDER BY position DESC"  # noqa: S608
+        return next((row[0] for row in self._query(f"{sql} LIMIT 1 OFFSET ?", name, last, skipped)), 0)
+
+    def relocate(self, file: PartFile) -> None:
+        """Note a file's new place."""
+        with self._writing:
+            self._query("UPDATE parts SET place = ? WHERE name = ?", file.place, file.name)
+
+    # Reading parts
+
+    def _ends(self) -> dict[str, int]:
+        """Return the position up to which each topic is read from parts.
+
+        It grows before rows are deleted. So a query has missed no later row if this is called after it.
+        """
+        return json.loads(self.fact("archived") or "{}") if self._own_ends is None else self._own_ends
+
+    def _files(self, clause: str, *values: object) -> list[PartFile]:
+        found = self._query(f"SELECT * FROM parts {clause}", *values) if self.fact("archived") else ()  # noqa: S608
+        return list(map(PartFile._make, found))
+
+    def files(self) -> Iterator[PartFile]:
+        """Yield all files in the order of writing."""
+        done = 0
+        while found := self._files("ORDER BY rowid LIMIT ? OFFSET ?", PAGE, done):
+            yield from found
+            done += len(found)
+
+    def newest_manifest(self) -> PartFile | None:
+        """Return the manifest of the last segment."""
+        return next(iter(self._files("WHERE topic = ? ORDER BY last DESC LIMIT 1", MANIFESTS)), None)
+
+    def content_of(self, file: PartFile) -> bytes:
+        """Return a file's checked bytes, even if it has been uploaded since it was looked up."""
+        try:
+            return self.lake.read(file)
+        except LogError:
+            if (moved := self._files("WHERE name = ?", file.name)[0]) == file:
+                raise
+            return self.lake.read(moved)
+
+    def _segments(self, topic: str, after: int) -> Iterator[list[PartFile]]:
+        """Yield a topic's files that have rows after a position, by segment."""
+        while found := self._files("WHERE topic = ? AND last > ? ORDER BY last LIMIT ?", topic, after, len(TOPICS)):
+            yield (files := [each for each in found if each.segment == found[0].segment])
+            after = files[-1].last
+
+    def _old_rows(self, after: Mapping[str, int], ends: Mapping[str, int]) -> Iterator[Row]:
+        """Yield the archived rows of some topics in order. A segment stays decoded for the next page."""
+        segment = attrgetter("segment")
+        files = merge(*(chain.from_iterable(self._segments(*each)) for each in after.items()), key=segment)
+        for _, alike in groupby(files, segment):
+            known = self._decoded
+            self._decoded = found = {x: known.get(x) or rows_of(self.content_of(x), x.topic) for x in alike}
+            yield from merge(*(_within(rows, after[x.topic], ends[x.topic]) for x, rows in found.items()))
+        self._decoded = {}
+
+    def _old_blocks(self, topic: str, stream: str, last: int) -> Iterator[list[Row]]:
+        """Yield the archived rows up to a position as `newest` does."""
+        files = self._files(
+            "WHERE topic = ? AND ? IN ('', stream) AND segment <= ? ORDER BY last DESC", topic, stream, last
+        )
+        for _, alike in groupby(files, attrgetter("segment")):
+            rows = list(merge(*(_within(rows_of(self.content_of(each), topic), 0, last) for each in alike)))
+            yield from (rows[max(0, end - PAGE) : end] for end in range(len(rows), 0, -PAGE))
+
     # Reading
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a fact, or None: `id` or `inputs_read`.
 
-        A sealed file has `moved_to` and `sealed_at`, and `arrived` once the book runs there.
+        A sealed file has `moved_to` and `sealed_at`, and `arrived` once the book runs there. One with parts has
+        `archived`, and a backup has `lake_id`.
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 
@@ -305,8 +463,15 @@ class Store:
 
     def page(self, after: Mapping[str, int]) -> list[Row]:
         """Return the next rows of some topics in order, each topic's after its own position."""
-        sql, values = _page(after)
-        return list(map(Row._make, self._query(sql, *values)))
+        ends: dict[str, int] = {}
+        while True:
+            sql, values = _page({**after, **ends})
+            rows = list(map(Row._make, self._query(sql, *values)))
+            assumed, ends = ends, {topic: end for topic, end in self._ends().items() if after.get(topic, end) < end}
+            if not ends:
+                return rows
+            if ends == assumed:
+                return list(islice(merge(self._old_rows({topic: after[topic] for topic in ends}, ends), rows), PAGE))
 
     def pages(self, after: Mapping[str, int]) -> Iterator[list[Row]]:
         """Yield such pages up to the end."""
@@ -320,9 +485,13 @@ class Store:
         lines = "CAST(group_concat(value, char(10)) AS BLOB)"
         block = f"{_SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
         while after < until:
-            ((after, found),) = self._query(f"SELECT max(position), {lines} FROM ({block})", JOURNAL, after, until)  # noqa: S608
-            if found is None:
+            ((last, found),) = self._query(f"SELECT max(position), {lines} FROM ({block})", JOURNAL, after, until)  # noqa: S608
+            if after < self._ends().get(JOURNAL, 0):
+                rows = self.page({JOURNAL: after})
+                last, found = rows[-1].position, b"\n".join(row.value for row in _within(rows, after, until))
+            if not found:
                 return
+            after = last
             try:
                 entries = sorted(map(decode, found.split(b"\n")), key=attrgetter("seq"))
             except UNREADABLE:
@@ -330,14 +499,23 @@ class Store:
             yield entries
 
     def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[Row]]:
-        """Yield the rows of a topic, or a stream of the journal, in growing blocks: newest first, each in order."""
+        """Yield the rows of a topic, or a stream of the journal, in growing blocks: newest first, each in order.
+
+        A stream of market data or texts may end after its newest `PAGE` rows.
+        """
         sql = (
             f"{_SELECT} WHERE {'stream' if by_stream else 'topic'} = ? AND position < ? ORDER BY position DESC LIMIT ?"
         )
-        before, size = _LAST, 16
-        while rows := self._query(sql, name, before, size):
-            yield list(map(Row._make, reversed(rows)))
-            before, size = rows[-1][0], min(8 * size, PAGE)
+        before, size, (topic, stream) = _LAST, 16, (JOURNAL, name) if by_stream else (name, "")
+        while True:
+            found = self._query(sql, name, before, size)
+            end = 0 if _is_public(stream) else self._ends().get(topic, 0)
+            if not (rows := [Row._make(row) for row in reversed(found) if row[0] > end]):
+                break
+            before, size = rows[0].position, min(8 * size, PAGE)
+            yield rows
+        if end:
+            yield from self._old_blocks(topic, stream, min(end, before - 1))
 
     def last(self, topic: str) -> Row | None:
         """Return a topic's newest row."""
@@ -349,7 +527,11 @@ class Store:
         newest = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
         sql = f"SELECT position FROM ({newest}) WHERE written_at < ? LIMIT 1"  # noqa: S608
         older = self._query(sql, topic, most, least, at) if at else []
-        return next((row[0] for row in older or self._query(newest, topic, 1, most)), 0)
+        found: int = next((row[0] for row in older or self._query(newest, topic, 1, most)), 0)
+        if found > self._ends().get(topic, -1):
+            return found
+        rows = enumerate(chain.from_iterable(map(reversed, self.newest(topic))))
+        return next((row.position for n, row in rows if n >= most or (n >= least and row.written_at < at)), 0)
 
     def watch(self, cursor: Cursor, *, is_watching: bool) -> None:
         """Start or stop waking a cursor when this process writes to its topics."""
@@ -410,6 +592,14 @@ def _page(after: Mapping[str, int]) -> tuple[str, list[object]]:
     """Return the query for a page. SQLite merges the ranges of the index, and stops when the page is full."""
     ranges = " UNION ALL ".join([f"{_SELECT} WHERE topic = ? AND position > ?"] * len(after))
     return f"{ranges} ORDER BY position LIMIT {PAGE}", [value for pair in after.items() for value in pair]
+
+
+def _is_public(stream: str) -> bool:
+    return "/" in stream
+
+
+def _within(rows: list[Row], after: int, last: int) -> list[Row]:
+    return rows[bisect_right(rows, after, key=_position) : bisect_right(rows, last, key=_position)]
 
 
 def _close(connections: list[sqlite3.Connection]) -> None:

@@ -15,10 +15,10 @@ import prometheus_client as prometheus
 
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
 from quorum.schemas.refusals import reason_class
 
@@ -49,7 +49,10 @@ ALERTS = Total("quorum_alerts", "Alerts raised.", ["book", "severity"])
 TICK_TO_ORDER = Histogram(
     "quorum_tick_to_order_seconds", "Time from an input's observation to its order.", ["book"], buckets=FAST_S
 )
-EQUITY = Gauge("quorum_book_equity", "Equity at the last mark.", ["book"])
+EQUITY = Gauge("quorum_book_equity", "Equity at the latest prices.", ["book"])
+PRICE_TIME = Gauge("quorum_book_price_time_seconds", "Time of the oldest of those prices; 0 without one.", ["book"])
+STALE = Gauge("quorum_book_stale_instruments", "Instruments without a current price in an open market.", ["book"])
+OPENS = Gauge("quorum_book_opens_time_seconds", "Next open while all its markets are closed; otherwise 0.", ["book"])
 POSITION = Gauge("quorum_book_position", "Signed quantity held.", ["book", "instrument"])
 BREAKER = Gauge("quorum_breaker_open", "1 while it blocks new risk.", ["book", "key", "rule"])
 VERDICTS = Total("quorum_verdicts", "Verdicts and failures, by outcome.", ["model", "outcome"])
@@ -201,7 +204,7 @@ class DeskMeter:
     def forget(self, books: Iterable[str]) -> None:
         """Remove the gauges of books that have left this worker."""
         names = set(books)
-        for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, POSITION, BREAKER):
+        for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, PRICE_TIME, STALE, OPENS, POSITION, BREAKER):
             remove_series(gauge, names)
         remove_series(DESK_LAG, {self._partition})
 
@@ -253,6 +256,15 @@ class FeedMeter:
         remove_series(FEED_LAG, {self._feed})
 
 
+def show_value(progress: JournalProcessed) -> None:
+    """Set a book's gauges from the report of its desk that `quorum status` reads too."""
+    if value := progress.valuation:
+        EQUITY.labels(progress.book).set(float(value.equity))
+        PRICE_TIME.labels(progress.book).set(value.priced_at / NS_PER_S)
+        STALE.labels(progress.book).set(value.stale_count)
+        OPENS.labels(progress.book).set(value.opens_at / NS_PER_S)
+
+
 def show_book(host: ShownBook) -> None:
     """Set a book's gauges from its state, so that a restart hides no open breaker and no position."""
     DESK_SEQ.labels(host.name).set(host.seq)
@@ -296,7 +308,6 @@ def executed(events: Iterable[Event]) -> None:
 
 
 _SHOWN: dict[type[Event], Callable[[Any], None]] = {
-    EquityMarked: lambda event: EQUITY.labels(event.book).set(float(event.equity)),
     PositionChanged: lambda event: POSITION.labels(event.book, event.instrument).set(float(event.quantity)),
     BreakerTripped: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(event.action != "alert"),
     BreakerReset: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(0),

@@ -5,13 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
+from typing import Literal
 
 import msgspec
 
 from quorum.agents.common.money import add, subtract, total
 from quorum.reports.projection import Mark, Projection
-from quorum.reports.state import State
+from quorum.reports.state import State, Status
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.account import Account
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import PositionChanged
@@ -19,7 +21,7 @@ from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPul
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, BookValue, ExecutorReported, ProcessingFailed
 
 OLD_NS = 10 * NS_PER_S
 """Age in ns above which a book's last entry is old.
@@ -30,6 +32,21 @@ ANSWERED_NS = NS_PER_MIN
 """A desk that has come this far beyond a command, in ns, has processed it."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
+Money = Literal["paper", "play", "real", "unknown"]
+"""`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: the user's executor."""
+MONEY_WORDS: dict[Money, str] = {
+    "paper": "on paper",
+    "play": "play money",
+    "real": "REAL MONEY",
+    "unknown": "possibly REAL MONEY",
+}
+
+
+def money_of(accounts: Iterable[Account | _Account]) -> Money:
+    """Return the most that is at stake in some accounts. Quorum cannot see where a user's own executor trades."""
+    found = {"unknown" if each.kind == "own" else "play" if each.testnet else "real" for each in accounts}
+    ranked: tuple[Money, ...] = "real", "unknown", "play"
+    return next((each for each in ranked if each in found), "paper")
 
 
 class _Instrument(msgspec.Struct):
@@ -48,6 +65,7 @@ class _Venue(msgspec.Struct):
 
 class _Settings(msgspec.Struct):
     cash: Decimal | None = None
+    currency: str = ""
     mark_every_min: MarkMinutes = 60
     venue: _Venue = msgspec.field(default_factory=_Venue)
     instruments: list[_Instrument] = []
@@ -73,6 +91,8 @@ class BookView(msgspec.Struct, kw_only=True):
     has_settings: bool = False
     is_moving: bool = False
     """Whether its embedded log is sealed, and it does not run on Kafka yet."""
+    is_down: bool = False
+    """Whether no process has its embedded log. On Kafka, only the silence of its journal shows that."""
     begun_at: int = 0
     """Time at which its first journal entry was observed, in ns; 0 if unknown."""
     seq: int | None = None
@@ -83,6 +103,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Its quantities at that entry, unless there were too many to list."""
     desk_orders: int = 0
     """Number of its working orders at that entry."""
+    valuation: BookValue | None = None
+    """Its value at that entry."""
     manual: tuple[str, ...] = ()
     locked: tuple[str, ...] = ()
     """Instruments that its strategy leaves to an operator, and those in which it awaits a new signal."""
@@ -108,9 +130,10 @@ class BookView(msgspec.Struct, kw_only=True):
     instruments: tuple[str, ...] = ()
     ticks: dict[str, Decimal | None] = {}
     """Tick sizes by instrument."""
+    currency: str = ""
+    money: Money = "unknown"
     accounts: tuple[str, ...] = ()
-    real_money_at: tuple[str, ...] = ()
-    """Venues at which the book names an account, and those of them that are no testnets."""
+    """Venues at which the book names an account."""
     reporting: tuple[str, ...] = ()
     """Those of them at which Quorum's executor trades. A user's own sends no reports."""
     executors: dict[str, ExecutorReported] = {}
@@ -134,7 +157,7 @@ class BookView(msgspec.Struct, kw_only=True):
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
-            self.real_money_at = tuple(venue for venue, account in settings.accounts.items() if not account.testnet)
+            self.money, self.currency = money_of(settings.accounts.values()), settings.currency
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS
@@ -253,30 +276,44 @@ class BookView(msgspec.Struct, kw_only=True):
         is_passed = self.entry_at > command.observed_at + ANSWERED_NS and command.id not in self.unjournaled
         return command.id in self.answered or is_passed
 
-    def state(self, now: int) -> State:
-        """Return the state at `now` in one word. Problems that keep a book from trading outrank operator commands."""
+    def state(self, now: int, logged: Status | None = None) -> State:
+        """Return the state at `now`. Missing workers outrank commands and breakers, and those outrank prices.
+
+        `logged` is the status in a timeline, for a reader who gives commands and breakers to that instead of the view.
+        """
         status = self._with_commands().status(self.instruments, self._processed)
         if status in ("retired", "stopped"):
             return status
         is_old = now - self.entry_at > OLD_NS
-        if self.is_moving or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
+        if self.is_moving or self.is_down or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"
         if not is_old and any(self.venue_problems(now)):
             return "no venue"
-        return "behind" if is_old else self.confirmed(status)
+        return "behind" if is_old else self._confirmed(logged or status)
 
-    def confirmed(self, status: State) -> State:
-        """Return a projection's status, except that a kill is incomplete while the desk may hold anything."""
-        has_more = self.desk_orders or self.desk_positions or not self.knows_positions
-        return "closing" if status == "killed" and has_more else status
+    def _confirmed(self, status: Status) -> State:
+        """Return a projection's status, unless the desk still holds something after a kill, or cannot trade."""
+        if status == "killed" and (self.desk_orders or self.desk_positions or not self.knows_positions):
+            return "closing"
+        if status != "running" or (value := self.valuation) is None:
+            return status
+        if value.stale:
+            return "stale prices" if value.priced_at else "no prices"
+        return "market closed" if value.opens_at else status
+
+    @property
+    def mark(self) -> Mark | None:
+        """Return equity and profit at the desk's latest prices, or as last marked if no report of it was read."""
+        value = self.valuation
+        return Mark(self.entry_at, value.equity, value.profit) if value else self.projection.mark
 
     def profit_today(self, now: int) -> Decimal | None:
-        """Return today's profit as of the last mark; None if there is none today, or the day's start is unknown."""
+        """Return today's profit as of `mark`; None if the start of the day is unknown, or the book has not seen it."""
         projection, midnight = self.projection, now - now % NS_PER_DAY
         if midnight % self.mark_every_ns and self.begun_at < midnight:  # no mark was due then
             return None
         is_today = projection.day == now // NS_PER_DAY
-        return projection.profit_today(projection.mark.profit) if projection.mark and is_today else None
+        return projection.profit_today(self.mark.profit) if self.mark and is_today else None
 
     def waiting(self, now: int) -> list[ConfirmationRequested]:
         """Return the trades that a person may confirm at `now`, oldest first."""

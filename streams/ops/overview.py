@@ -42,7 +42,7 @@ from quorum.schemas.events.operations import (
     ProcessingFailed,
     RecordRefused,
 )
-from quorum.schemas.events.placements import PlacementChanged, PlacementStarted, RequestCopied
+from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.refusals import CONFLICT, DUPLICATE, reason_class
 from quorum.schemas.topics import (
@@ -166,7 +166,7 @@ class Overview:
         view.bars_needed, view.warm_at = event.bars_needed, event.warm_at
         view.manual, view.locked = event.manual, event.locked
         view.gross_quantity, view.desk_orders = event.gross_quantity, event.working_orders
-        view.desk_positions = event.positions
+        view.desk_positions, view.valuation = event.positions, event.valuation
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:
         view.position_seq, view.changes[event.instrument] = event.seq, event
@@ -230,7 +230,7 @@ class Overview:
 
 
 _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
-    **dict.fromkeys(PROJECTED - {PlacementStarted, PlacementChanged, TradeConfirmed}, Overview.project),
+    **dict.fromkeys(PROJECTED - {TradeConfirmed}, Overview.project),
     **handlers_of(Overview),
 }
 _STREAM: dict[type[Event], str] = {

@@ -1,15 +1,195 @@
-"""The state of live books as a document, and why a book does not trade."""
+"""How a live book is doing now. The terminal, the API, the health pages and messages all show one `BookStatus`."""
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Literal
 
 import msgspec
 
-from quorum.schemas.base import NS_PER_S
+from quorum.agents.common.money import ZERO, plain, total
+from quorum.reports.state import BookState, State, WorkingOrder
+from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import BreakerTripped
-from quorum.streams.ops.book_view import BookView
+from quorum.schemas.events.operations import BookValue
+from quorum.streams.ops.book_view import MONEY_WORDS, BookView, Money
 from quorum.streams.ops.overview import Overview, Watcher
+
+OUT_OF_ORDER: frozenset[State] = frozenset({"stopped", "no worker", "behind", "no venue"})
+NAMED_STALE = 3
+StopKept = Literal["none", "unknown", "simulated", "venue", "partly", "executor", "unconfirmed", "own"]
+_STOP_WORDS: dict[StopKept, str] = {
+    "none": "no stop",
+    "unknown": "stop unknown",
+    "simulated": "stop {} (simulated)",
+    "venue": "stop {} (at the venue)",
+    "partly": "stop {} (partly at the venue)",
+    "executor": "stop {} (NOT at the venue)",
+    "unconfirmed": "stop {} (unconfirmed)",
+    "own": "stop {} (your executor's)",
+}
+
+
+class HeldPosition(msgspec.Struct, frozen=True, kw_only=True):
+    """An open position. Its price and its PnL are null beyond a book's first 20 positions."""
+
+    instrument: str
+    quantity: Decimal
+    """Negative if short."""
+    price: float | None
+    priced_at: int | None
+    unrealised_pnl: Decimal | None
+    stops: tuple[Decimal, ...]
+    """The prices of its stops, lowest first. Each entry may have its own."""
+    stop_kept: StopKept
+    """`venue`: stops for all of it rest there. `executor`: none does, so they work only while Quorum's executor runs.
+    `unconfirmed`: that executor is missing or has a problem. `own`: they were sent to the user's executor."""
+    stop_text: str
+    """Both in words, such as "stop 95 (at the venue)"."""
+
+
+class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """How a live book is doing at `now`. Times are in ns, amounts in the book's currency, and null means unknown."""
+
+    book: str
+    now: int
+    state: State
+    is_alarming: bool
+    """Whether something is broken, so that a person should look."""
+    reason: str
+    """What is broken, or until when the market is closed; otherwise empty."""
+    money: Money
+    """`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: your own executor."""
+    venues: tuple[str, ...]
+    """Those at which the book names an account."""
+    currency: str
+    equity: Decimal | None
+    """At the latest prices that the desk has seen, including quotes and trades between bars."""
+    pnl: Decimal | None
+    pnl_today: Decimal | None
+    """Since midnight UTC, after fees."""
+    priced_at: int | None
+    """Time of the oldest of its positions' prices, or in a flat book of its instruments'."""
+    price_age_s: float | None
+    stale: tuple[str, ...]
+    """Instruments that have no current price although their market is open; at most 20."""
+    opens_at: int | None
+    """If all its markets are closed, when the first one opens."""
+    holdings: list[HeldPosition]
+    positions_known: bool
+    """False if the positions shown may not be the desk's, as after a loss of `portfolio`."""
+    lag: int | None
+    """Number of journal entries that the desk has not processed."""
+    manual: tuple[str, ...]
+    """Instruments that the strategy leaves alone because of a manual trade; at most 20."""
+    locked: tuple[str, ...]
+    """Flat instruments in which a side waits for a new signal, or for the command `unlock`; at most 20."""
+
+    @property
+    def money_text(self) -> str:
+        """What the book trades, such as "on paper" or "REAL MONEY at kraken"."""
+        return MONEY_WORDS[self.money] + (f" at {', '.join(self.venues)}" if self.venues else "")
+
+    @property
+    def equity_text(self) -> str:
+        """Equity, today's PnL and the age of the prices behind them."""
+        equity = "unknown" if self.equity is None else f"{self.equity:,.2f} {self.currency}"
+        today = "" if self.pnl_today is None else f", today {self.pnl_today:+,.2f}"
+        age = f"prices {age_text(self.now - self.priced_at)} old" if self.priced_at else "no price yet"
+        return f"equity {equity}{today}, {age}"
+
+    def lines(self) -> list[str]:
+        """Return the status as short lines of plain text."""
+        lines = [f"{self.book}: {self.state}, {self.money_text}", *filter(None, [self.reason]), self.equity_text]
+        for held in self.holdings:
+            worth = "" if held.price is None else f" at {held.price:,.8g} ({held.unrealised_pnl:+,.2f})"
+            lines.append(f"{held.quantity:f} {held.instrument}{worth}, {held.stop_text}")
+        if not self.positions_known:
+            return [*lines, "positions unknown; check them at the venue"]
+        return lines if self.holdings else [*lines, "no positions"]
+
+
+def status_of(view: BookView, now: int, logged: BookState | None = None) -> BookStatus:
+    """Return a book's status at `now`, in ns.
+
+    A follower keeps commands, breakers and orders in a timeline instead of the view, and passes its newest state.
+    """
+    state, value, mark = view.state(now, logged.status if logged else None), view.valuation, view.mark
+    priced_at = value.priced_at if value else 0
+    needed = None if state in ("killed", "retired") else value  # such a book needs no prices
+    stale = needed.stale if needed else ()
+    return BookStatus(
+        book=view.book,
+        now=now,
+        state=state,
+        is_alarming=state in OUT_OF_ORDER or bool(stale),
+        reason=_about_workers(view, state, now) if state in OUT_OF_ORDER else _about_prices(needed),
+        money=view.money,
+        venues=view.accounts,
+        currency=view.currency,
+        equity=mark.equity if mark else None,
+        pnl=mark.profit if mark else None,
+        pnl_today=logged.pnl_today if logged else view.profit_today(now),
+        priced_at=priced_at or None,
+        price_age_s=round((now - priced_at) / NS_PER_S, 3) if priced_at else None,
+        stale=stale,
+        opens_at=value.opens_at if value and value.opens_at > now else None,
+        holdings=_holdings(view, logged.orders if logged else view.projection.working_orders(view.ticks), now),
+        positions_known=view.projects_positions if logged else view.knows_positions,
+        lag=view.lag,
+        manual=view.manual,
+        locked=view.locked,
+    )
+
+
+def _holdings(view: BookView, orders: Sequence[WorkingOrder], now: int) -> list[HeldPosition]:
+    values = {each.instrument: each for each in view.valuation.positions} if view.valuation else {}
+    stops, holdings = stops_of(orders), []
+    without: StopKept = "unknown" if view.desk_orders > len(orders) else "none"
+    for name, quantity in view.positions.items():
+        value, own = values.get(name), stops.get(name, [])
+        levels = tuple(sorted({plain(each.level) for each in own if each.level}))
+        kept = _stop_kept(view, own, quantity, now) if own else without
+        holdings.append(
+            HeldPosition(
+                instrument=name,
+                quantity=quantity,
+                price=value.price if value else None,
+                priced_at=value.priced_at if value else None,
+                unrealised_pnl=value.unrealised_pnl if value else None,
+                stops=levels,
+                stop_kept=kept,
+                stop_text=_STOP_WORDS[kept].format(", ".join(f"{each:f}" for each in levels)),
+            )
+        )
+    return holdings
+
+
+def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, list[WorkingOrder]]:
+    """Return the stops by instrument, without those whose entries have not begun to fill."""
+    unfilled, stops = {each.order.id for each in orders if not each.filled}, defaultdict(list)
+    for each in orders:
+        if each.order.role == "stop" and each.level and not each.is_canceling and each.order.protects not in unfilled:
+            stops[each.order.instrument].append(each)
+    return stops
+
+
+def _stop_kept(view: BookView, stops: Sequence[WorkingOrder], quantity: Decimal, now: int) -> StopKept:
+    if view.money == "paper":
+        return "simulated"
+    venue = venue_of(stops[0].order.instrument)
+    if venue in view.accounts and venue not in view.reporting:
+        return "own"
+    if stops[0].resting is None:
+        return "unconfirmed"
+    if not (resting := total(each.resting or ZERO for each in stops)):
+        return "executor"
+    if view.is_down or any(view.venue_problems(now, bans=False)):
+        return "unconfirmed"
+    return "venue" if resting >= quantity.copy_abs() else "partly"
 
 
 def joined(watchers: Sequence[Watcher]) -> Overview:
@@ -29,29 +209,20 @@ def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str
 
 
 def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
-    today, projection, breakers = view.profit_today(now), view.projection, breakers_of(view)
+    projection, breakers = view.projection, breakers_of(view)
     return {
-        "book": view.book,
-        "state": view.state(now),
+        **msgspec.to_builtins(status_of(view, now)),
         "instruments": view.instruments,
-        "real_money_at": view.real_money_at,
-        "reason": reason_of(view, now),
         "command": view.command,
         "stopped": view.stopped,
         "pending_commands": msgspec.to_builtins(view.pending_commands),
         "seq": view.seq,
         "journal_seq": view.journal_seq,
-        "lag": view.lag,
         "entry_at": view.entry_at or None,
         "age_s": round((now - view.entry_at) / NS_PER_S, 3) if view.entry_at else None,
-        "equity": str(projection.mark.equity) if projection.mark else None,
-        "equity_at": projection.mark.at if projection.mark else None,
-        "pnl_today": None if today is None else str(today),
+        "equity_at": view.mark.at if view.mark else None,
         "cash": None if view.cash is None else str(view.cash),
         "positions": {name: str(quantity) for name, quantity in view.positions.items()},
-        "positions_known": view.knows_positions,
-        "manual": view.manual,
-        "locked": view.locked,
         "breakers": {name: trip.until for name, trip in breakers.items()},
         "breaker_actions": {name: trip.action for name, trip in breakers.items()},
         "orders": msgspec.to_builtins([each.order for each in projection.orders.values()]),
@@ -61,11 +232,11 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
     }
 
 
-def reason_of(view: BookView, now: int) -> str:
-    """Return why a book is not trading normally at `now`, with any operator's command; "" if it is running."""
+def _about_workers(view: BookView, state: State, now: int) -> str:
+    """Return why a book is out of order at `now`, with any operator's command that its state hides."""
     command = "killed" if view.command == "closing" else view.command
     asked = f"; an operator has {command} it" if command else ""
-    match view.state(now):
+    match state:
         case "stopped":
             return f"stopped, {view.stopped}{asked}"
         case "no worker" | "behind" | "no venue" if view.missing_topics:
@@ -76,13 +247,26 @@ def reason_of(view: BookView, now: int) -> str:
             return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
         case "behind":
             return f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
-        case state:
-            return "; ".join(view.venue_problems(now)) + asked if state == "no venue" else ""
+        case _:
+            return "; ".join(view.venue_problems(now)) + asked
+
+
+def _about_prices(value: BookValue | None) -> str:
+    if value and value.stale:
+        more = f" and {value.stale_count - NAMED_STALE:,} more" if value.stale_count > NAMED_STALE else ""
+        names = ", ".join(value.stale[:NAMED_STALE]) + more
+        lack = f"no current price of {names}" if value.priced_at else f"no price of {names} has come yet"
+        return f"{lack}; if this lasts, see docs/runbook/stale-data.md"
+    if value and value.opens_at:
+        return f"the market opens on {datetime.fromtimestamp(value.opens_at // NS_PER_S, UTC):%a %Y-%m-%d at %H:%M} UTC"
+    return ""
 
 
 def _why_no_worker(view: BookView, now: int) -> str:
     if view.is_moving:
         return "its move to Kafka is not finished; if that was interrupted, repeat `quorum live BOOK.yaml --move`"
+    if view.is_down:
+        return "its process is not running; continue it with `quorum paper BOOK.yaml`"
     if view.journal_seq is None and view.seq:
         return f"its journal is missing, although a desk had reached entry {view.seq:,}; see docs/runbook/lost-topic.md"
     if view.journal_seq is None:

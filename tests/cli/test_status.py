@@ -20,6 +20,7 @@ from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequeste
 from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
@@ -74,7 +75,7 @@ def test_the_table_shows_lag_equity_positions_and_breakers_in_80_columns() -> No
     for part in (
         "b: the desk is 1m 0s and 1,000 entries behind, or not running",
         "101,234.57",
-        f"-0.25 {BTC}",
+        f"{BTC}     -0.25",
         f"takes no new risk: flash_move {BTC} until 01-01 00:30:00",
         "drawdown until an operator resumes",
         "trades waiting for approval: 1",
@@ -121,8 +122,7 @@ def test_unknown_values_are_null_instead_of_zero() -> None:
 
 def test_a_journal_ahead_of_the_local_clock_is_reported() -> None:
     text = shown(busy(), now=at(-40), width=200)
-    assert " 59m 0s ahead " in text
-    assert "b is ahead of this machine's clock" in text
+    assert "b is 59m 0s ahead of this machine's clock" in text
 
 
 def test_an_unprocessed_command_is_listed_but_does_not_change_the_state() -> None:
@@ -150,7 +150,7 @@ def test_a_partially_read_journal_is_marked() -> None:
 def test_positions_that_do_not_add_up_to_the_desks_are_unknown(gross: str, is_known: bool) -> None:
     overview = busy()
     overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(gross)))
-    overview.in_order()[0].has_settings = True
+    overview.apply(event(BookChanged, 1, settings="{}"))
     assert books(overview)[0]["positions_known"] is is_known
     assert all((part in shown(overview, width=200)) != is_known for part in ("unknown", "lost-topic.md"))
     overview.apply(event(PositionChanged, 21, instrument=BTC, quantity=Decimal(0)))  # ahead of its progress
@@ -254,7 +254,7 @@ def test_a_testnet_has_play_money() -> None:
     overview = Overview()
     overview.apply(event(BookChanged, 1, settings='{"accounts": {"bybit": {"testnet": true}}}'))
     assert "b trades play money at bybit" in shown(overview)
-    assert not books(overview)[0]["real_money_at"]
+    assert books(overview)[0]["money"] == "play"
 
 
 def test_a_lost_journal_is_not_taken_for_a_new_book() -> None:
@@ -282,10 +282,25 @@ def test_a_rejection_is_shown_for_an_hour() -> None:
     assert "no room" not in shown(overview, at(80))
 
 
-@pytest.mark.parametrize("problem", ["", "blocked"])
-def test_a_stop_is_unconfirmed_while_the_executor_has_a_problem(problem: str) -> None:
-    overview = busy()
-    overview.apply(event(BookChanged, 1, settings='{"accounts": {"x": {}}}'))
-    overview.apply(event(OrderRequested, 19, instrument=BTC, role="stop", order_type="stop"))
-    overview.apply(event(ExecutorReported, 20, venue="x", problem=problem))
-    assert ("(unconfirmed)" in shown(overview)) == bool(problem)
+@pytest.mark.parametrize(
+    ("kind", "status", "resting", "problem", "words"),
+    [
+        ("ccxt", "open", "0.25", "", "at the venue"),
+        ("ccxt", "open", "0.1", "", "partly at the venue"),
+        ("ccxt", "refused", "0.25", "", "NOT at the venue"),
+        ("ccxt", "open", "0.25", "blocked", "unconfirmed"),
+        ("own", "open", "0.25", "", "your executor's"),
+    ],
+)
+def test_says_whether_a_stop_rests_at_the_venue(kind: str, status: str, resting: str, problem: str, words: str) -> None:
+    overview, venue = busy(), BTC.partition("@")[2]
+    for each in (
+        event(BookChanged, 1, settings=json.dumps({"accounts": {venue: {"kind": kind}}})),
+        event(OrderRequested, 19, id="stop", instrument=BTC, role="stop", order_type="stop"),
+        event(PlacementStarted, 19, id="placed", order="stop", quantity=Decimal(resting)),
+        event(PlacementChanged, 19, placement="placed", status=status, order=""),
+        event(ExecutorReported, 20, venue=venue, problem=problem),
+    ):
+        overview.apply(each)
+    assert f"({words})" in shown(overview, width=200)
+    assert books(overview)[0]["money"] == ("unknown" if kind == "own" else "real")

@@ -12,7 +12,7 @@ from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -22,7 +22,7 @@ from quorum.agents.executor.messages import Pause
 from quorum.api.routes.overview import list_books
 from quorum.api.routes.trading import get_account
 from quorum.api.served_books import Sources
-from quorum.cli.live.paper_dashboard import Terminal, _title
+from quorum.cli.live.paper_dashboard import Terminal
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.files.trust import trust
@@ -270,21 +270,15 @@ def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixtur
     assert out.count("Canceling") == out.count(f"Canceling the entry in {BTC}: paused") == out.count("on paper") == 1
 
 
-@pytest.mark.parametrize(("testnet", "words"), [(True, "play money at okx"), (False, "REAL MONEY at okx")])
-def test_the_terminal_names_the_account(testnet: bool, words: str) -> None:
-    book = Mock(accounts={"okx": Mock(testnet=testnet)})
-    assert words in _title(Mock(at=0, equity=1, pnl_today=0), "running", book).plain
-
-
 def test_status_has_the_equity_before_the_first_mark(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._has_local_broker", lambda: False)
+    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
     with running(now=recently()) as rig:
         (shown,) = json.loads(quorum("status", "--json").out)["books"]
     assert (Decimal(shown["equity"]), shown["equity_at"]) == (BOOK.cash, rig.now)
 
 
 def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._has_local_broker", lambda: False)
+    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
     with running(now=recently()) as rig, running(replace(BOOK, name="second"), recently()):
         rig.open_position()
         shown = {each["book"]: each["positions"] for each in json.loads(quorum("status", "--json").out)["books"]}
@@ -336,13 +330,13 @@ def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureF
             Terminal(started_after).show(sources)
             out = capsys.readouterr().out
             assert ("Bought" in out or "Sold" in out) == (started_after < fill.seq)
-            assert f"stop at {stop.level:.10g}" in out
-        with patch("quorum.cli.live_connection._has_local_broker", return_value=False):
+            assert f"stop {stop.level:.10g} (simulated)" in out
+        with patch("quorum.cli.live_connection._local_broker", return_value="none"):
             assert f"stop {stop.level:.10g}" in quorum("status").out
 
 
 def test_status_shows_a_book_until_its_move_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.cli.live_connection._has_local_broker", lambda: False)
+    monkeypatch.setattr("quorum.cli.live_connection._local_broker", lambda: "none")
     with running() as rig:
         rig.open_position()
         assert rig.log.store.seal("cluster", rig.now)

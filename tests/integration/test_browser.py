@@ -91,7 +91,7 @@ def test_pause_kill_and_resume_need_a_reason_and_the_scope(page: Page, server: S
     expect(book).to_contain_text(DEFUSED)
     expect(book.get_by_role("button", name="Pause")).to_be_focused()
     assert_accessible_now(page)
-    for command, status in (("Kill", "killed"), ("Resume", "running")):
+    for command, status in (("Kill", "killed"), ("Resume", "no prices")):
         give(book, command, "drill")
         expect(book.get_by_role("heading")).to_contain_text(status)
     assert commands(kafka) == [

@@ -25,7 +25,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.overview import NEWEST
-from quorum.streams.ops.status import reason_of
+from quorum.streams.ops.status import status_of
 from quorum.streams.paper.executor import PaperExecutor
 from tests.cli.commands import quorum
 from tests.integration.lakes import TextPublisher, archiving, in_lake
@@ -128,7 +128,7 @@ def test_without_fills_the_status_counts_the_desks_orders_and_advises_a_restore(
     with watcher:
         view = watcher.overview.books[BOOK.name]
     assert (len(view.projection.orders), view.working_orders) == (0, 2)
-    assert reason_of(view, time.time_ns()).startswith("restore fills")
+    assert status_of(view, time.time_ns()).reason.startswith("restore fills")
 
 
 @pytest.mark.nightly

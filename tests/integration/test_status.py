@@ -146,9 +146,9 @@ def test_shows_the_position_and_lag_of_the_desk(kafka: Kafka) -> None:
     assert (book["lag"], book["partial"]) == (0, False)
 
 
-def test_shows_a_book_as_running_while_workers_run_it(kafka: Kafka) -> None:
+def test_a_book_with_workers_but_no_feed_has_no_prices(kafka: Kafka) -> None:
     with sequencing(kafka), deciding(kafka):
-        wait_for(lambda: re.search("btc +running", quorum("status").out) is not None)
+        wait_for(lambda: re.search("btc +no prices", quorum("status").out) is not None)
 
 
 @pytest.mark.nightly
@@ -158,7 +158,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
     decide(kafka)
     with KafkaLog(kafka).watcher() as watcher, deciding(kafka):
         before = watcher.overview.books["btc"]
-        assert (before.state(before.entry_at), before.alert, before.lag) == ("running", None, 0)
+        assert (before.state(before.entry_at), before.alert, before.lag) == ("no prices", None, 0)
         assert before.state(time.time_ns() + 11 * NS_PER_S) == "no worker"
         with sequencing(kafka):
             publisher = Publisher(kafka)

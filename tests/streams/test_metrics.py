@@ -14,11 +14,11 @@ from quorum.agents.desk import Desk
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, ClockTicked
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
-from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.refusals import reason_class
 from quorum.streams.desk.bookhost import BookHost
@@ -140,12 +140,13 @@ def test_counts_published_events_by_type_and_measures_order_latency(book: Book) 
 
 def test_gauges_show_the_newest_values(book: Book) -> None:
     meter = DeskMeter(0)
-    (marked,), (moved,) = of(book, EquityMarked), of(book, PositionChanged, instrument=BTC)
+    (progress,), (moved,) = of(book, JournalProcessed), of(book, PositionChanged, instrument=BTC)
     (tripped,), (reset,) = (of(book, kind, key=BTC, rule="flash_move") for kind in (BreakerTripped, BreakerReset))
-    assert isinstance(marked, EquityMarked)
+    assert isinstance(progress, JournalProcessed)
     assert isinstance(moved, PositionChanged)
-    meter.processed(book.name, 1, T0, [marked, moved, tripped])
-    assert value("quorum_book_equity", book=book.name) == float(marked.equity)
+    meter.processed(book.name, 1, T0, [moved, tripped])
+    metrics.show_value(progress)
+    assert value("quorum_book_equity", book=book.name) == 10_012.5
     assert value("quorum_book_position", book=book.name, instrument=BTC) == float(moved.quantity)
     assert value("quorum_breaker_open", book=book.name, key=BTC, rule="flash_move") == 1
     meter.processed(book.name, 2, T0, [reset])
@@ -185,7 +186,8 @@ def test_exports_an_open_breaker_after_a_restart() -> None:
 
 def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
     meter = DeskMeter(6)
-    meter.processed(book.name, 1, T0, of(book, EquityMarked, PositionChanged, BreakerTripped, ProcessingFailed))
+    meter.processed(book.name, 1, T0, of(book, PositionChanged, BreakerTripped, ProcessingFailed))
+    metrics.show_value(msgspec.structs.replace(full(JournalProcessed), book=book.name))
     meter.lag(4)
     assert value("quorum_desk_lag_offsets", partition="6") == 4
     meter.forget([book.name])

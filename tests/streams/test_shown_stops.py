@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from quorum.cli.live.status_table import _row, stops_of
+from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import PositionChanged
@@ -22,6 +22,7 @@ from quorum.streams.embedded.log import EmbeddedFollower
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops import topic_watcher
 from quorum.streams.ops.overview import Overview
+from quorum.streams.ops.status import status_of, stops_of
 from tests.agents.builders import BTC, at, make_book
 from tests.streams.test_overview import event, overview, processed
 
@@ -72,8 +73,12 @@ def copy_of(request: Event, seq: int) -> Event:
 COPIES = [copy_of(STOP, 3), copy_of(ENTRY, 4)]
 
 
+def levels(orders: list[WorkingOrder]) -> dict[str, str]:
+    return {name: f"{stop.level:f}" for name, (stop,) in stops_of(orders).items()}
+
+
 def stops(seen: Overview) -> dict[str, str]:
-    return stops_of(seen.books["b"].projection.working_orders({}))
+    return levels(seen.books["b"].projection.working_orders({}))
 
 
 @pytest.mark.parametrize(
@@ -109,7 +114,7 @@ def test_a_split_restates_an_earlier_fill_once(monkeypatch: pytest.MonkeyPatch) 
 
 def test_the_stop_is_unknown_if_the_desk_has_orders_that_were_not_read() -> None:
     seen = overview([event(PositionChanged, 6, quantity=Decimal(2)), replace(processed(6), working_orders=1)])
-    assert any("stop unknown" in cell.plain for cell in _row(seen.books["b"], at(6)))
+    assert [each.stop_text for each in status_of(seen.books["b"], at(6)).holdings] == ["stop unknown"]
 
 
 def test_the_api_shows_a_copied_stop_but_hands_it_to_no_executor() -> None:
@@ -118,5 +123,5 @@ def test_the_api_shows_a_copied_stop_but_hands_it_to_no_executor() -> None:
     follower._on_entries([*COPIES, ACCEPTED, FILL])
     follower._on_output(processed(6))
     follower.apply([])
-    assert stops_of(follower.timelines["b"].state_at(6).orders) == {BTC: "92"}
+    assert levels(follower.timelines["b"].state_at(6).orders) == {BTC: "92"}
     assert not follower.orders["b"]

@@ -10,7 +10,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from decimal import Decimal
-from typing import Any, Literal
+from typing import Any, Literal, get_args
 
 import msgspec
 
@@ -19,6 +19,7 @@ from quorum.api.mcp.client import Api
 from quorum.api.mcp.tools import BookId, Server, Tool
 from quorum.api.mcp.venue import Price, Quantity, Reason, Symbol, Venue, is_named
 from quorum.api.trading.views import Account, Ticker
+from quorum.reports.state import PriceState
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 
@@ -79,7 +80,7 @@ def _obstacle(account: Account, ticker: Ticker, target: Direction, newest: int) 
     busy = {each.instrument for each in account.positions} | {each.instrument for each in account.venue_orders}
     obstacles = {
         "`risk.manual_trades` is off": not account.accepts_orders,
-        f"its status is {account.status}": account.status != "running",
+        f"its status is {account.status}": account.status not in ("running", *get_args(PriceState)),
         "its price is stale": ticker.is_stale or newest - (ticker.priced_at or 0) > MAX_SKEW_S * NS_PER_S,
         f"a breaker or a setting forbids a {target} position": target not in ticker.may_open,
         "its positions are unknown": not account.positions_known,

@@ -8,7 +8,7 @@ import msgspec
 from fastapi import APIRouter, Depends, Query
 
 from quorum.api.route_helpers import BookId, Json, Served, Time, returns
-from quorum.api.routes.overview import Health, health_of
+from quorum.api.routes.overview import health_of
 from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState
@@ -20,6 +20,7 @@ from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events import accounting, decisions, execution
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
+from quorum.streams.ops.status import BookStatus
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
 Group = Literal["decisions", "orders", "votes", "texts", "all"]
@@ -82,7 +83,7 @@ class Moment(msgspec.Struct, frozen=True, kw_only=True):
     previous_decision: int | None
     """Position of the nearest earlier event in the group `decisions`."""
     next_decision: int | None
-    health: Health | None
+    health: BookStatus | None
     """Null for a run."""
     caveats: list[str]
 

@@ -14,7 +14,8 @@ from starlette.responses import StreamingResponse
 from quorum.api.route_helpers import Json, OrderedJson, Served, held, returns
 from quorum.api.served_books import RunSummary, Source, Sources, StudySummary
 from quorum.api.shared_results import Feed
-from quorum.reports.state import BookState, State
+from quorum.reports.state import BookState
+from quorum.streams.ops.status import BookStatus, status_of
 
 router = APIRouter(prefix="/api/v1", tags=["books"])
 COALESCE_S = 0.05
@@ -22,33 +23,11 @@ HEARTBEAT_S = 15.0
 """Proxies close a connection that is silent for a minute."""
 
 
-class Health(msgspec.Struct, frozen=True, kw_only=True):
-    """How a live book is doing now, by the server's clock."""
-
-    status: State
-    """Adds `behind`, `no worker` and `no venue` to the status in the log, which cannot know them."""
-    now: int
-    lag: int | None
-    """Journal entries that the desk has not processed."""
-    data_age_ns: int | None
-    """Age of the oldest of its instruments' last prices; null if one has none."""
-    is_stale: bool
-    """Whether a price is too old for risk to approve an entry."""
-    real_money_at: tuple[str, ...] = ()
-    """Venues at which the book names an account, except testnets."""
-    positions_known: bool = True
-    """False if the positions shown are not the desk's, as after a loss of `portfolio`. Equity is then wrong too."""
-    manual: tuple[str, ...] = ()
-    """Instruments that the strategy leaves alone because of a manual trade; at most 20."""
-    locked: tuple[str, ...] = ()
-    """Flat instruments in which a side waits for a new signal, or for the command `unlock`; at most 20."""
-
-
 class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
     """A live book."""
 
     id: str
-    health: Health
+    health: BookStatus
     state: BookState
 
 
@@ -134,25 +113,12 @@ def _heads(sources: Sources) -> str:
     return f"data: {msgspec.json.encode({'books': heads}).decode()}\n\n"
 
 
-def health_of(sources: Sources, source: Source) -> Health | None:
+def health_of(sources: Sources, source: Source) -> BookStatus | None:
     """Return the health of a live book, or None for a run."""
     if source.kind != "live" or sources.follower is None:
         return None
     timeline, view = sources.follower.timelines[source.name], sources.follower.overview.books[source.name]
-    now, state = time.time_ns(), timeline.state_at(timeline.last_seq)
-    priced_at = min(each.priced_at or 0 for each in state.instruments)
-    status = view.state(now)
-    return Health(
-        status=view.confirmed(state.status) if status == "running" else status,
-        now=now,
-        lag=view.lag,
-        positions_known=view.projects_positions,
-        real_money_at=view.real_money_at,
-        manual=view.manual,
-        locked=view.locked,
-        data_age_ns=max(0, now - priced_at) if priced_at else None,
-        is_stale=any(now >= each.stale_from for each in state.instruments),
-    )
+    return status_of(view, time.time_ns(), timeline.state_at(timeline.last_seq))
 
 
 def _problems(sources: Sources, shown: set[str]) -> list[str]:

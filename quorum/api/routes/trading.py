@@ -60,7 +60,7 @@ async def get_account(book: BookId, sources: Served, timeline: Opened) -> Json:
     health = health_of(sources, sources.find(book))
     if health is None:
         return Json(account_of(timeline, book, "finished", None))
-    return Json(replace(account_of(timeline, book, health.status, health.now), positions_known=health.positions_known))
+    return Json(replace(account_of(timeline, book, health.state, health.now), positions_known=health.positions_known))
 
 
 @router.get("/candles", **returns(Candles))

@@ -1,17 +1,17 @@
-"""`quorum books`: starts, changes, shows, exports, renames and retires running books."""
+"""`quorum books`: starts, changes, shows, exports, backs up, renames and retires running books."""
 
 from __future__ import annotations
 
 import re
 import sys
 from collections.abc import Container, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import command_of, is_kafka_chosen, log_of, money, running_book, running_desk, send
+from quorum.cli.live_connection import command_of, is_kafka_chosen, log_of, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say, tell
 from quorum.display.output import data_output
@@ -150,6 +150,28 @@ def _path_of(code: Code) -> str:
     return f"{code.sha256[:8]}/{stem}.py"
 
 
+@commands.command("backup")
+def backup(
+    book: BookName,
+    out: Annotated[Path, typer.Option(help="Folder to write; an earlier backup there is brought up to date.")],
+) -> None:
+    """Copy the whole log of `quorum paper` while it runs.
+
+    To restore it, copy the backup to the place of the book's folder. See docs/server.md.
+
+    Example: quorum books backup btc --out /mnt/backup/btc
+    """
+    from quorum.streams.embedded.backup import back_up
+    from quorum.streams.embedded.log import EmbeddedLog
+
+    store = EmbeddedLog.of(book).store
+    if not store.exists:
+        raise QuorumError(f"{store.folder} has no log of `quorum paper`; check the name, or see docs/lake.md for Kafka")
+    with closing(store):
+        back_up(store, out)
+    say(f"{out}: a complete backup of {book}; to restore it, stop the book and put a copy in place of {store.folder}")
+
+
 @commands.command("export")
 def export(
     book: BookName,
@@ -234,6 +256,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
     """
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.hosting.book_conflicts import check_admissible
+    from quorum.streams.ops.book_view import MONEY_WORDS, money_of
     from quorum.streams.ops.change_preview import effects
 
     check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())
@@ -248,7 +271,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
-            held = money(is_testnet=account.testnet)
+            held = MONEY_WORDS[money_of([account])]
             say(f"  {held} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
         if lines:
             changed.append(book)

@@ -30,6 +30,9 @@ UNCHANGED = "the file is not applied, and the book continues as it was"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""
 PagePort = Annotated[int | None, typer.Option(min=0, max=65_535, help="Of the web UI. Default: 8600, or a free one.")]
+Lake = Annotated[
+    str, typer.Option(help="Where old events go as Parquet. Default: the book's folder.", metavar="DIR|s3://...")
+]
 VenueUrl = Annotated[
     str, typer.Option("--venue-url", help="A test venue for prices and orders. It gets the keys.", metavar="URL")
 ]
@@ -42,6 +45,7 @@ def paper(
     feeds: Annotated[Path | None, typer.Option(help="Further feeds, such as news.", metavar="FEEDS.yaml")] = None,
     warm_up: History = "",
     alerts: Alerts = None,
+    lake: Lake = "",
     yes: Yes = False,
     port: PagePort = None,
     metrics_port: Annotated[int, typer.Option(min=0, max=65_535, help="Port for /metrics and /healthz; 0: off.")] = 0,
@@ -68,6 +72,7 @@ def paper(
     from quorum.cli.live.paper_dashboard import Terminal
     from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
+    from quorum.streams.monitoring.book_status import StatusBoard
     from quorum.streams.supervision import tune_interpreter
 
     tune_interpreter()
@@ -77,6 +82,7 @@ def paper(
     with EmbeddedProcess(book.name, metrics_port) as process:
         event_log, decided = process.event_log, process.resume()
         start = _settings(process, event_log, book, lambda each: add_feeds(process, [each], feeds, url))
+        process.add_archiver(lake)
         if warm_up:
             process.add_warm_up(warm_up, [start.book])
         if alerts:
@@ -87,7 +93,7 @@ def paper(
             capped = capped_by_file(start.book, book)
             keys = confirmed_keys(capped, AccountOptions(venue, url, confirm, cannot_withdraw))
             process.add_executor(capped, venue, url, keys, cannot_withdraw=cannot_withdraw)
-        terminal = Terminal(decided)
+        terminal = Terminal(decided, StatusBoard(process.health).update)
         process.run(partial(_start, event_log, start), add_page(process, port, terminal.show), display=terminal)
         say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
 

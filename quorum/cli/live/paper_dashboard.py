@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Self
 
@@ -18,8 +18,7 @@ from rich.text import Text
 
 from quorum.api.routes.overview import health_of
 from quorum.api.served_books import Sources
-from quorum.cli.live.status_table import stops_of
-from quorum.cli.live_connection import money
+from quorum.cli.live.status_table import signed, style_of
 from quorum.cli.printing import say
 from quorum.display.console import Console
 from quorum.display.formats import moment
@@ -29,7 +28,6 @@ from quorum.reports.explain.why_not import Obstacle, Stage, why_not
 from quorum.reports.state import BookState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.decisions import (
     BreakerReset,
@@ -40,6 +38,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.streams.ops.status import BookStatus
 
 NOTABLE: tuple[type[Event], ...] = (
     *(OrderFilled, OrderRejected, CancelRequested, ConfirmationRequested),
@@ -55,12 +54,13 @@ MAX_LINES = 200
 class Terminal:
     """A context manager that shows the book between its start and its end. One thread calls `show`."""
 
-    def __init__(self, seq: int = 0) -> None:
-        """Print the events after journal entry `seq`."""
+    def __init__(self, seq: int = 0, on_status: Callable[[BookStatus], None] = lambda _: None) -> None:
+        """Print the events after journal entry `seq`. `on_status` gets each status before anything is printed."""
         self._console = Console(highlight=False)
         self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
-        self._seq = seq
+        self._seq, self._on_status = seq, on_status
         self._stages: dict[str, list[Stage]] = {}
+        self._state = ""
         self._stops: dict[str, str] = {}
 
     def __enter__(self) -> Self:
@@ -93,7 +93,10 @@ class Terminal:
 
     def _show(self, sources: Sources) -> None:
         for source, timeline in sources.live().items():
-            seq, health = timeline.last_seq, health_of(sources, source)
+            if (status := health_of(sources, source)) is None:
+                continue
+            self._on_status(status)
+            seq = timeline.last_seq
             kinds = NOTABLE if self._console.is_terminal else NOTABLE + VOTES
             for event in timeline.after(self._seq, MAX_LINES, kinds):
                 if not isinstance(event, CancelRequested):
@@ -106,18 +109,22 @@ class Terminal:
                     self._print(f"{moment(at)}  Canceling the entry in {event.key}: {event.reason}")
             self._seq, state = max(seq, self._seq), timeline.state_at(seq)
             waits = why_not(timeline, seq, state.at + 1).instruments
-            title = _title(state, health.status if health else state.status, timeline.book)
             if self._console.is_terminal:
-                self._live.update(Group(Text(), title, *_panel(timeline, state, waits)), refresh=True)
-            elif (stages := {name: [each.stage for each in found] for name, found in waits.items()}) != self._stages:
-                self._print(title.plain)
-                for name in (name for name in stages if stages[name] != self._stages.get(name)):
-                    self._print(f"  {name}: {_sentences(waits[name])}")
-                self._stages = stages
-            if not self._console.is_terminal:
-                before, self._stops = self._stops, stops_of(state.orders)
-                for name, prices in sorted(self._stops.items() - before.items()):
-                    self._print(f"  {name}: stop at {prices}")
+                panel = Group(Text(), *_heading(status), *_panel(timeline, state, status, waits))
+                self._live.update(panel, refresh=True)
+            else:
+                self._print_changes(status, waits)
+
+    def _print_changes(self, status: BookStatus, waits: dict[str, list[Obstacle]]) -> None:
+        stages = {name: [each.stage for each in found] for name, found in waits.items()}
+        stops = {each.instrument: each.stop_text for each in status.holdings}
+        if (status.state, stages) != (self._state, self._stages):
+            self._print("  ".join(line.plain for line in _heading(status)))
+        for name in (name for name in stages if stages[name] != self._stages.get(name)):
+            self._print(f"  {name}: {_sentences(waits[name])}")
+        for name, text in sorted(stops.items() - self._stops.items()):
+            self._print(f"  {name}: {text}")
+        self._state, self._stages, self._stops = status.state, stages, stops
 
     def _print(self, line: str) -> None:
         if self._console.is_terminal:
@@ -127,34 +134,34 @@ class Terminal:
             sys.stdout.flush()
 
 
-def _title(state: BookState, status: str, book: Book) -> Text:
-    stake = money(is_testnet=all(account.testnet for account in book.accounts.values()))
-    return Text.assemble(
-        (f"{moment(state.at)} UTC  ", "dim"),
-        (f"{state.book}  ", "bold"),
-        (status, "green" if status == "running" else "bold red"),
-        (f"  {stake} at {', '.join(book.accounts)}", "bold yellow") if book.accounts else "  on paper",
-        f"  equity {state.equity:,.2f} {state.currency}  today ",
-        (f"{state.pnl_today:+,.2f}", "red" if state.pnl_today < 0 else "green"),
+def _heading(status: BookStatus) -> Iterator[Text]:
+    yield Text.assemble(
+        (f"{moment(status.now)} UTC  ", "dim"),
+        (f"{status.book}  ", "bold"),
+        (status.state, style_of(status)),
+        (f"  {status.money_text}", "bold yellow" if status.venues else ""),
     )
+    yield Text(status.equity_text)
+    if status.reason:
+        yield Text(printable(status.reason), style=style_of(status))
 
 
-def _panel(timeline: Timeline, state: BookState, waits: dict[str, list[Obstacle]]) -> Iterator[RenderableType]:
-    table = Table(box=None, padding=(0, 2, 0, 0), header_style="dim")
-    for column in ("instrument", "price", "position", "stop", "open PnL"):
+def _panel(
+    timeline: Timeline, state: BookState, status: BookStatus, waits: dict[str, list[Obstacle]]
+) -> Iterator[RenderableType]:
+    table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False, header_style="dim")
+    for column in ("instrument", "price", "position", "open PnL"):
         table.add_column(column, justify="left" if column == "instrument" else "right", no_wrap=True)
-    table.add_column("waiting for")
-    stops = stops_of(state.orders)
+    table.add_column("stop, and what it waits for")
+    stops = {each.instrument: f"{each.stop_text}\n" for each in status.holdings}
     shown = sorted(state.instruments, key=lambda each: not each.quantity)[:MAX_INSTRUMENTS]
     for each in shown:
-        pnl = each.unrealised_pnl if each.quantity else None
         table.add_row(
             each.instrument,
             "-" if each.price is None else f"{each.price:,.8g}",
             f"{each.quantity.normalize():f}" if each.quantity else "flat",
-            stops.get(each.instrument, ""),
-            Text("" if pnl is None else f"{pnl:+,.2f}", style="red" if pnl and pnl < 0 else "green"),
-            printable(_sentences(waits[each.instrument])),
+            signed(each.unrealised_pnl) if each.quantity else "",
+            Text(stops.get(each.instrument, "") + printable(_sentences(waits[each.instrument]))),
         )
     yield table
     if hidden := len(state.instruments) - len(shown):

@@ -21,12 +21,14 @@ def status(
 ) -> None:
     """Show state, equity, positions and alerts of all books.
 
-    States: running, halted (by a breaker), paused, killed, retired, stopped (the desk failed), no worker (nothing
-    runs it), behind (the desk lags or is not running), no venue (an executor, real or paper, is missing or cut off).
-    Age is the time since the last journal entry that the desk processed. Today's PnL starts at midnight UTC.
+    States: running, market closed, no prices, stale prices, halted (by a breaker), paused, killed, retired, stopped
+    (the desk failed), no worker (nothing runs it), behind (the desk lags or is not running), no venue (an executor,
+    real or paper, is missing or cut off). Money: paper, play (a testnet or a broker's paper account), REAL, or unknown
+    (your own executor). Equity is at the latest prices. Today's PnL starts at midnight UTC.
 
     Reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, and otherwise the books of `quorum paper`
-    and of a local broker. Changes nothing. Updates until Ctrl-C on a terminal; otherwise prints once.
+    and of a local broker that has Quorum's topics. Changes nothing.
+    Updates until Ctrl-C on a terminal; otherwise prints once.
 
     Example: quorum status --json
     """

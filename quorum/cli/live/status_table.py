@@ -9,18 +9,16 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from quorum.cli.live_connection import money
 from quorum.display.formats import moment
 from quorum.display.output import printable
-from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.journal.registry import LOST_SETTINGS
-from quorum.streams.ops.book_view import OLD_NS, BookView
+from quorum.streams.ops.book_view import BookView
 from quorum.streams.ops.overview import Overview
-from quorum.streams.ops.status import age_text, breakers_of, reason_of
+from quorum.streams.ops.status import BookStatus, age_text, breakers_of, status_of
 
 _EFFECTS = {
     "stop": ("takes no new risk", "bold red"),
@@ -28,10 +26,8 @@ _EFFECTS = {
     "ask": ("needs a confirmation for each entry", "yellow"),
     "alert": ("has a warning that blocks nothing", "yellow"),
 }
-COLUMNS = ("book", "state", "age", "equity", "PnL today", "positions", "orders")
-BOOK_WIDTH = 8
-"""Minimum width of the book column, in characters; longer names wrap on a narrow terminal."""
-RIGHT = frozenset({"age", "equity", "PnL today", "orders"})
+COLUMNS = ("book", "state", "money", "equity", "PnL today", "price age", "orders")
+RIGHT = frozenset({"equity", "PnL today", "price age", "orders", "quantity", "price", "open PnL"})
 
 
 def table_of(overview: Overview, now: int, *, retired: bool = False) -> RenderableType:
@@ -41,70 +37,75 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
         return Text(
             "No book is running. Start one with `quorum paper` or `quorum live`, or check QUORUM_KAFKA_NAMESPACE."
         )
-    table = Table(title=f"{_time(now)} UTC", title_justify="left", box=None, padding=(0, 1, 0, 0), pad_edge=False)
-    instruments = [len(printable(name)) for view in views for name in view.positions]
-    widths = {"book": BOOK_WIDTH, "positions": max(instruments, default=0)}
-    for column in COLUMNS:
-        # Wrap instead of truncating: a truncated number would look like a different one.
+    table, below = _table(COLUMNS, wrapping="book"), list[RenderableType]()
+    for view in views:
+        status = status_of(view, now)
+        table.add_row(*_row(status), str(view.working_orders))
+        if details := [*_positions(status), *_notes(overview, view, status)]:
+            below += Text(), *details
+    return Group(Text(f"{_time(now)} UTC"), table, *below)
+
+
+def style_of(status: BookStatus) -> str:
+    """Return the style of a book's state and of its reason."""
+    calm = {"running": "green", "market closed": "", "retired": "", "paused": "yellow"}
+    return "bold red" if status.is_alarming else calm.get(status.state, "bold red")
+
+
+def signed(amount: Decimal | None) -> Text:
+    """Format a profit or a loss."""
+    return Text("-" if amount is None else f"{amount:+,.2f}", style="red" if amount and amount < 0 else "")
+
+
+def _table(columns: Sequence[str], wrapping: str) -> Table:
+    """Return a table in which one column wraps. A truncated number would look like a different one."""
+    table = Table(box=None, padding=(0, 2, 0, 0), pad_edge=False)
+    for column in columns:
         table.add_column(
-            column,
-            justify="right" if column in RIGHT else "left",
-            no_wrap=column not in widths,
-            min_width=widths.get(column),
-            overflow="fold",
+            column, justify="right" if column in RIGHT else "left", no_wrap=column != wrapping, overflow="fold"
         )
-    for view in views:
-        table.add_row(*_row(view, now))
-    notes = [note for view in views for note in _notes(overview, view, now)]
-    real = [
-        f"{view.book} trades {money(is_testnet=not view.real_money_at)} at {', '.join(view.accounts)}"
-        for view in views
-        if view.accounts
-    ]
-    return Group(table, *(Text(printable(line), style="bold yellow") for line in real), *_marks(views), *notes)
+    return table
 
 
-def _row(view: BookView, now: int) -> list[Text]:
-    state, today, projection = view.state(now), view.profit_today(now), view.projection
-    is_off = not -MAX_CLOCK_SKEW_NS <= now - view.entry_at <= OLD_NS
-    doubt = " (unconfirmed)" if any(view.venue_problems(now)) else ""
-    stops = {name: f"\n  stop {at}{doubt}" for name, at in stops_of(projection.working_orders(view.ticks)).items()}
-    unread = "\n  stop unknown" if view.desk_orders > len(projection.orders) else ""
-    held = (f"{quantity:f} {printable(name)}{stops.get(name, unread)}" for name, quantity in view.positions.items())
+def _row(status: BookStatus) -> list[Text]:
     return [
-        Text(printable(view.book), style="bold"),
-        Text(state, style={"running": "green", "retired": ""}.get(state, "bold red")),
-        Text(age_text(now - view.entry_at) if view.entry_at else "-", style="red" if is_off else ""),
-        Text(f"{projection.mark.equity:,.2f}" if projection.mark else "-"),
-        Text("-" if today is None else f"{today:+,.2f}", style="red" if today and today < 0 else ""),
-        Text("\n".join(held if view.knows_positions else (*held, "unknown"))),
-        Text(f"{view.working_orders}"),
+        Text(printable(status.book), style="bold"),
+        Text(status.state, style=style_of(status)),
+        Text("REAL", style="bold yellow") if status.money == "real" else Text(status.money),
+        Text("-" if status.equity is None else f"{status.equity:,.2f}"),
+        signed(status.pnl_today),
+        Text(age_text(status.now - status.priced_at) if status.priced_at else "-", style="red" if status.stale else ""),
     ]
 
 
-def _marks(views: Sequence[BookView]) -> Iterator[Text]:
-    """Yield a line with the time of equity and PnL, which are sampled, by default once an hour."""
-    names: dict[str, list[str]] = {}
-    for view in views:
-        if mark := view.projection.mark:
-            names.setdefault(_time(mark.at)[:-3], []).append(printable(view.book))
-    if len(names) == 1:
-        yield Text(f"equity and PnL: as of {next(iter(names))}")
-    elif names:
-        yield Text("equity and PnL: as of " + "; ".join(f"{at} ({', '.join(who)})" for at, who in names.items()))
+def _positions(status: BookStatus) -> Iterator[RenderableType]:
+    name = printable(status.book)
+    if status.venues:
+        own = ", through your own executor" if status.money == "unknown" else ""
+        yield Text(printable(f"{name} trades {status.money_text}{own}"), style="bold yellow")
+    if status.holdings:
+        table = _table(("instrument", "quantity", "price", "open PnL", "protection"), wrapping="protection")
+        for held in status.holdings:
+            price = "-" if held.price is None else f"{held.price:,.8g}"
+            instrument = Text(printable(held.instrument))
+            table.add_row(instrument, f"{held.quantity:f}", price, signed(held.unrealised_pnl), held.stop_text)
+        yield from (Text(f"{name} holds:"), table)
+    if not status.positions_known:
+        yield Text(f"{name} may hold unknown positions", style="bold red")
 
 
-def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
+def _notes(overview: Overview, view: BookView, status: BookStatus) -> Iterator[Text]:
     """Yield the notes on a book that are printed below the table."""
-    name = printable(view.book)
-    if reason := reason_of(view, now):
-        yield Text(f"{name}: {printable(reason)}", style="bold red")
+    name, now = printable(view.book), status.now
+    if status.reason:
+        yield Text(f"{name}: {printable(status.reason)}", style=style_of(status))
     yield from (Text(f"{name}: {loss}", style="bold red") for loss in _losses(view))
     for command in view.pending_commands:
         kind = type(command).__name__
         yield Text(f"{name}: its desk has not processed the {kind} of {_time(command.observed_at)}", style="bold red")
     if view.entry_at > now + MAX_CLOCK_SKEW_NS:
-        yield Text(f"{name} is ahead of this machine's clock; check this clock and the sequencer's", style="bold red")
+        ahead = f"{age_text(now - view.entry_at)} of this machine's clock"
+        yield Text(f"{name} is {ahead}; check this clock and the sequencer's", style="bold red")
     if view.bars_needed:
         bars = "1 more bar" if view.bars_needed == 1 else f"{view.bars_needed:,} more bars"
         yield Text(f"{name} needs {bars} before it trades, until about {_time(view.warm_at)}")
@@ -161,13 +162,3 @@ def _breaker(name: str, until: int) -> str:
 
 def _time(at: int) -> str:
     return moment(at).partition("-")[2]
-
-
-def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, str]:
-    """Return the prices of the stops by instrument, without those whose entries have not begun to fill."""
-    unfilled = {each.order.id for each in orders if not each.filled}
-    levels: dict[str, set[Decimal]] = {}
-    for each in orders:
-        if each.order.role == "stop" and each.level and not each.is_canceling and each.order.protects not in unfilled:
-            levels.setdefault(each.order.instrument, set()).add(each.level)
-    return {name: ", ".join(f"{each.normalize():f}" for each in sorted(found)) for name, found in levels.items()}

@@ -42,7 +42,7 @@ export async function bookPage(route) {
     reading.then((found) => tradingCards(route, found, isPast)),
   ]);
   const { state } = moment;
-  const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.status)] : badge("run");
+  const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.state)] : badge("run");
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
   const isListed = (id) => isFew || id === instrument;

@@ -51,14 +51,16 @@ function bookCard(id, badges, about, controls, ...content) {
 
 function liveBook({ id, state, health }) {
   const none = health.positions_known ? "flat" : "unknown";
+  const stops = new Map(health.holdings.map((each) => [each.instrument, `, ${each.stop_text}`]));
   const held = state.instruments.map(({ instrument, quantity }, i) => [
     i > 0 && " · ", name(instrument), " ",
     Number(quantity) ? [side(quantity > 0 ? "long" : "short"), " ", format.exact(quantity.replace("-", ""))] : none,
+    stops.get(instrument),
   ]);
   const waiting = state.confirmations.length;
   const inbox = waiting > 0 && h("a.badge.warn", { href: "#/inbox" }, `${format.plural(waiting, "trade")} to confirm`);
   const real = moneyBadge(health);
-  return bookCard(id, [badge("live", "info"), real, statusBadge(health.status), inbox], held, haltButtons(id, health),
+  return bookCard(id, [badge("live", "info"), real, statusBadge(health.state), inbox], held, haltButtons(id, health),
     healthAlarm(health), haltNote(id, state), figures(id, state, health),
   );
 }

@@ -8,7 +8,13 @@ import { alarm, badge, gain, gauge, name, select, tile, tiles } from "./basics.j
 import { commandButton } from "./command.js";
 import { whyLink } from "./events.js";
 
-const TONES = { running: "good", paused: "warn", retired: "plain" };
+const TONES = { running: "good", paused: "warn", retired: "plain", "market closed": "plain" };
+const MONEY = {
+  paper: ["paper"],
+  play: ["play money"],
+  real: ["real money", "warn"],
+  unknown: ["own executor: possibly real money", "warn"],
+};
 const OUT_OF_DATE = {
   "no venue": "The executor is missing or reports a problem, so orders may not reach the venue. See quorum status.",
   behind: "The desk is behind its journal, so these figures are out of date.",
@@ -26,20 +32,20 @@ export function bookPicker(label, choices) {
   return select(label, choices, book, (chosen) => location.assign(url({ page, book: chosen })));
 }
 
-export const moneyBadge = (health) => health.real_money_at.length > 0 && badge("real money", "warn");
+export const moneyBadge = (health) => badge(...MONEY[health.money]);
 
 /** All three are always shown, so that a change of state never moves one under the pointer. */
 export function haltButtons(book, health) {
-  return health.status !== "retired" && ["pause", "resume", "kill"].map((command) => commandButton(command, book));
+  return health.state !== "retired" && ["pause", "resume", "kill"].map((command) => commandButton(command, book));
 }
 
 /** Say what is wrong with a live book now. The sentences hold no age, or a screen reader would repeat them. */
 export function healthAlarm(health) {
-  const isStale = health.is_stale && health.status !== "retired";
-  const stale = isStale && "Prices are stale or missing: equity may be wrong, and risk approves no entry without them.";
+  const stale = health.stale.length > 0 &&
+    `Prices are stale or missing, so equity may be wrong and exits may be late: ${health.stale.join(", ")}.`;
   const unknown = !health.positions_known &&
     "Positions are unknown, and equity may be wrong: check at the venue. If this lasts, see docs/runbook/lost-topic.md.";
-  const problems = [OUT_OF_DATE[health.status], unknown, stale].filter(Boolean);
+  const problems = [OUT_OF_DATE[health.state], unknown, stale].filter(Boolean);
   return problems.length > 0 && alarm(problems.join(" "));
 }
 
@@ -67,8 +73,10 @@ export function figures(book, state, health) {
   const named = ({ rule, action }) => format.words(rule) + (action && action !== "stop" ? ` (${action})` : "");
   const listed = state.instruments.filter((each) => each.priced_at && !each.is_delisted);
   const oldest = listed.length && Math.min(...listed.map((each) => each.priced_at));
-  const age = health ? health.data_age_ns : oldest ? state.at - oldest : null;
+  const age = health ? health.priced_at && Math.max(0, health.now - health.priced_at) : oldest ? state.at - oldest : null;
   const shownAge = age === null ? "No data" : format.duration(age / format.NS_PER_S);
+  const isStale = health?.stale.length > 0;
+  const aboutAge = health?.opens_at ? `market opens ${format.time(health.opens_at).slice(0, 16)}` : "since the last price";
   return tiles(
     tile("Equity", format.fixed(state.equity), h("span", state.currency, ", ", gain(state.pnl), " in all")),
     tile(health ? "PnL today" : "PnL that day", gain(state.pnl_today), "since 00:00, after fees"),
@@ -76,8 +84,8 @@ export function figures(book, state, health) {
       limit === null ? "no limit" : [gauge("Drawdown", state.drawdown_pct, limit), `limit ${format.exact(limit)} %`]),
     tile("Open breakers", h("span", { class: isHeld && "down" }, breakers.length || "None"),
       breakers.map((breaker) => whyLink(breaker, named(breaker), book))),
-    tile("Age of data", h("span", { class: health?.is_stale && "down" }, shownAge),
-      health?.is_stale ? "stale" : "since the last price"),
+    tile("Age of data", h("span", { class: isStale && "down" }, shownAge),
+      isStale ? "stale" : aboutAge),
     tile(health ? "Model cost today" : "Model cost that day", format.fixed(state.model_cost_today_usd),
       budget === null
         ? "USD, no daily budget"

@@ -170,7 +170,7 @@ def _reentry(book: Book) -> str:
     """Return when the strategy may open a position again that was closed by hand. See docs/control.md."""
     if book.has_portfolio or book.votes_on_weights:
         return "The portfolio may open it again at its next rebalance, which can be the next bar."
-    if book.asked and book.strategy.mode != "advisory":
+    if book.strategy.mode != "advisory":
         return "The next vote may open it again, which can be within seconds."
     if not book.strategy.is_hosted:
         return "Your program's next target may open it again."

@@ -47,7 +47,6 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import JOURNAL, ORDERS
 from quorum.streams.embedded.log import EmbeddedLog
-from quorum.streams.embedded.store import FILE
 from quorum.streams.embedded.worker import Worker
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.ops.export import export
@@ -467,10 +466,10 @@ def play_week(log: EmbeddedLog) -> list[float]:
     return memory
 
 
-def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
-    """Play the past week to a book with three voters. Then time restarts after SIGKILL, on the real clock."""
+def week_book(folder: Path) -> str:
+    """Write the book of the week, and return its path."""
     voters = {kind: {"kind": kind} for kind in ("vader", "textblob", "trend")}
-    book = written_book(
+    return written_book(
         folder / "book.yaml",
         name=NAME,
         currency="USDT",
@@ -481,6 +480,11 @@ def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
         consensus={"agree": 2},
         strategy={"rule": "none", "stop_atr": 10},
     )
+
+
+def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
+    """Play the past week to a book with three voters. Then time restarts after SIGKILL, on the real clock."""
+    book = week_book(folder)
     memory, client, log = result_of(play_week, folder, book), Client(), EmbeddedLog.of(NAME)
     print("MB after each day:", *(f"{each:.0f}" for each in memory))
     if memory[-1] > MAX_GROWTH * memory[1]:
@@ -498,9 +502,8 @@ def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
     entries = export(log, NAME, folder / "run").journal_entries
     audit(folder / "run")
     orders = sum(isinstance(each, OrderRequested) for each in log.events(ORDERS, NAME))
-    print(
-        f"{entries:,} entries and {orders:,} orders audited, in {(log.store.folder / FILE).stat().st_size / 1e6:.0f} MB"
-    )
+    size = sum(each.stat().st_size for each in log.store.folder.rglob("*"))
+    print(f"{entries:,} entries and {orders:,} orders audited, in {size / 1e6:.0f} MB")
 
 
 def play_load(log: EmbeddedLog) -> list[float]:

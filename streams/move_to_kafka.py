@@ -96,13 +96,15 @@ class Move(Part):
     def prepare(self, on_copied: Callable[[int, int], None] = lambda *_: None) -> None:
         """Seal the file, and copy history and snapshots. `on_copied` gets the position reached, and the last one.
 
-        Raises BookError, with nothing changed, if the book cannot move there.
+        Raises BookError or LogError, with nothing changed, if the book cannot move there or an old part is unusable.
         """
         deployment, moved_to = self._target.deployment(), self._store.fact("moved_to")
         if moved_to not in (None, deployment):
             raise BookError(f"{self._name} has moved to another cluster or namespace ({moved_to}); continue it there")
         if moved_to is None:
             self._check()
+            for file in self._store.files():  # once sealed, a book with a lost part would run nowhere
+                self._store.content_of(file)
             self._seal(deployment)
         with self._store.owned(wait=True):
             producer = self._producer()

@@ -11,12 +11,12 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import deepcopy
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import messages as m
 from quorum.agents.executor import unlogged
-from quorum.agents.executor.core import restore, step, unsafe_to_leave
+from quorum.agents.executor.core import blank, restore, resumed, step, unsafe_to_leave
 from quorum.agents.executor.state import Difference, State
 from quorum.connectors.venues.protocol import IncompleteError, Venue
 from quorum.schemas.base import NS_PER_S, Event
@@ -41,6 +41,14 @@ class Log(Protocol):
 
     def append(self, events: Sequence[Event]) -> None:
         """Write events to `fills`, durably and in order. Raise if that fails or another executor has taken over."""
+
+
+@runtime_checkable
+class CachingLog(Protocol):
+    """A log that need not be read from its start."""
+
+    def replayed(self, start: State) -> State:
+        """Return what `core.replayed` makes of a blank state and all records."""
 
 
 class Standby(Part):
@@ -134,7 +142,10 @@ class Driver:
         self.standby = standby or Standby(venue, clock)
         with self.standby.turn:
             markets = venue.markets()
-        self.state = restore(book, account, venue.instruments, markets, log.read())
+        if isinstance(log, CachingLog):
+            self.state = resumed(log.replayed(blank(book, account, venue.instruments, markets)))
+        else:
+            self.state = restore(book, account, venue.instruments, markets, log.read())
         self.failure, self.failed_at = "", 0
         """The last error of a call to the venue, and its time."""
 

@@ -65,8 +65,8 @@ log = getLogger("quorum.following")
 class OrderTopic:
     """A book's events on `orders`, each once, in the order of the topic."""
 
-    def __init__(self) -> None:
-        self._shelf, self._recent = Shelf(), dict[str, Event]()
+    def __init__(self, shelf: Shelf | None = None) -> None:
+        self._shelf, self._recent = shelf or Shelf(), dict[str, Event]()
 
     def __len__(self) -> int:
         return self._shelf.count + len(self._recent)
@@ -119,12 +119,16 @@ class Follower(ABC):
     def _sort(self, records: Sequence[Any]) -> None:
         """Decode records, and pass them to `_on_entries` or `_on_output`."""
 
+    def _new_shelf(self) -> Shelf:
+        """Return the shelf of a new timeline."""
+        return Shelf()
+
     def catch_up(self) -> None:
         """Read everything up to now. Raises LogError if the log cannot be read."""
         self._load()
         for book, timeline in list(self.timelines.items()):
             try:
-                if book in self._skipped:
+                if book in self._skipped and not timeline.caveats:
                     timeline.caveats.append(_WINDOW.format(moment(timeline.time_at(timeline.first_seq))))
                 timeline.state_at(timeline.last_seq)  # builds the checkpoints
             except Exception as error:  # noqa: BLE001 - as in `apply`
@@ -153,7 +157,7 @@ class Follower(ABC):
             if first is None:
                 del events[:-MAX_MARKET_EVENTS]
                 return  # no desk has started the book yet
-            self.timelines[book] = Timeline(book_of(first.settings), Shelf())
+            self.timelines[book] = Timeline(book_of(first.settings), self._new_shelf())
             self.timelines[book].first_seq = self._skipped.get(book, 0) + 1
         timeline = self.timelines[book]
         add_events(timeline, self._pending.pop(book))

@@ -236,3 +236,17 @@ def test_counting_a_future_member_is_look_ahead() -> None:
     book = daily_book(instruments=instruments, strategy={"rule": code_of(columns(equal, frame="numpy", weights=True))})
     with pytest.raises(QuorumError, match=r"weight of A for 2024-01-01 is 0\.3333333 with all bars, but 0\.5 "):
         Backtest(book, Data([MARKET])).complete()
+
+
+def test_a_live_book_keeps_a_bounded_history_and_a_replay_warns_if_that_matters(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("quorum.strategies.columns.rows.MAX_WARM_UP_BARS", 3)
+    source = '@columns(frame="numpy")\ndef wanted(close):\n    return np.arange(len(close)) >= {}'
+    for row, doubted in ((2, []), (3, ["history"])):
+        (run := Backtest(book := book_of(source.format(row)), Data([MARKET]))).complete()
+        assert run.doubted_columns() == doubted
+        live = LiveBook(book, at(0))
+        for number in range(12):
+            live.send(MARKET.event(number, "", 0))
+        assert any(each.position for each in all_of(PositionWanted, live.emitted)) == (not doubted)

@@ -289,6 +289,11 @@ def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
 
 def of_columns(doubted: Sequence[str]) -> dict[str, str]:
     """Return a caveat, by its kind, for the columns of a function's answer that may have been meant otherwise."""
+    if "history" in doubted:
+        return of_columns([each for each in doubted if each != "history"]) | {
+            "long history": "The function's answers depend on more than the 5,000 bars that a live book keeps by"
+            " default, so it would trade differently there. Set `history=` in `@columns`."
+        }
     if "weights" in doubted:
         return {
             "signals as weights": "The function's table has only -1, 0 and 1, like signals, but counts as weights: 1 is"

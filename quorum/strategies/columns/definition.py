@@ -118,7 +118,7 @@ def columns(
         frame: The library of the frame. "numpy" is a dict of arrays.
         tz: Time zone of the frame's times. Without it they are in UTC, and have no zone.
         warm_up: Number of bars that it needs. It is not called with fewer, and earlier rows do not count.
-        history: Number of bars that a live book keeps for it. Default: all.
+        history: Number of bars that a live book keeps for it. Default: 5,000.
         cuts: About how many truncations a replay tries, to find look-ahead.
         files: A model's files, relative to the Python file.
         load: Called once with their paths. The parameter `fitted` receives what it returns.

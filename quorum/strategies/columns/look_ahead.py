@@ -80,9 +80,9 @@ class Truncations:
             " compute each row from that row and earlier ones (docs/columns.md lists the usual causes)"
         )
 
-    def check_window(self, bars: int) -> None:
-        """Test that so many bars, which are all that a live book keeps, lead to the same answers."""
-        for last in [row for row in (*self._sample, len(self._table.times) - 1) if row >= bars]:
+    def check_window(self, bars: int, every: int = 1) -> None:
+        """Test that so many bars, which are all that a live book keeps, lead to the same answers at `every` cut."""
+        for last in [row for row in (*self._sample, len(self._table.times) - 1) if row >= bars][::every]:
             answer = self._compute(self._table.cut(last + 1 - bars, last + 1))
             if found := self._difference({name: each[-1:] for name, each in answer.items()}, last, last):
                 raise ColumnsError(

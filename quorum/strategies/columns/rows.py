@@ -50,8 +50,9 @@ class Rows:
         self, desk: Desk, definition: ColumnsDefinition, indicators: Indicators, series: Mapping[str, Input]
     ) -> None:
         self._desk, self.definition, self._indicators, self._series = desk, definition, indicators, series
-        self.most = definition.history
-        """Number of rows to keep."""
+        self.most_live = definition.history or max(MAX_WARM_UP_BARS, definition.warm_up)
+        self.most = self.most_live if desk.began_at else definition.history
+        """Number of rows to keep. Only a replay keeps all."""
         self._keys = [*PRICES, "time", *(f"{name} {indicators.graph.keys[x.node]}" for name, x in series.items())]
         self._slots = [[indicators.slot(each, x.index) for each in series.values()] for x in desk.listed]
         self._numbers = [array("d") for _ in desk.listed]

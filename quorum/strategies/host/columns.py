@@ -72,7 +72,7 @@ class Columns:
         self.foreseen: dict[int, Foreseen] = {}
         """By instrument, or for `ALL`."""
         self.doubted: set[str] = set()
-        """What may not do what its author expects: `weights`, or a level that has changed in vain during a trade."""
+        """What may not do what its author expects: `weights`, `history`, or a level that has changed in vain."""
 
     def foresee(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> None:
         """Answer all the data that is to come. Raises AnswerError at look-ahead, or whatever the function raises."""
@@ -117,6 +117,11 @@ class Columns:
             truncations.check()
             if self.definition.history:
                 truncations.check_window(self.definition.history)
+            else:
+                try:
+                    truncations.check_window(self.rows.most_live, every=4)
+                except Exception:  # noqa: BLE001 - whatever it raises on a window, this replay is right
+                    self.doubted.add("history")
         return truncations.whole
 
     def answer(self, k: int, time: int) -> tuple[Answer, Ints, int]:

@@ -57,7 +57,7 @@ def save(state: Any) -> Saved:
         _Pickler(data := BytesIO()).dump(state)
     except (pickle.PicklingError, TypeError, AttributeError) as error:
         raise BookError(f"the strategy's state cannot be saved ({error}); keep only what can be pickled") from None
-    return _signature(data.getvalue()) + data.getvalue()
+    return signature_of(data.getvalue()) + data.getvalue()
 
 
 def restored(saved: Saved, default: Any, defined: Mapping[str, object]) -> Any:
@@ -65,7 +65,7 @@ def restored(saved: Saved, default: Any, defined: Mapping[str, object]) -> Any:
     if not isinstance(saved, bytes):
         return default._make(saved)
     signature, data = saved[:SIGNATURE_BYTES], saved[SIGNATURE_BYTES:]
-    if not hmac.compare_digest(signature, _signature(data)):
+    if not hmac.compare_digest(signature, signature_of(data)):
         raise BookError(
             "the strategy's state was saved on another machine, and is not loaded because it could run code"
         )
@@ -86,7 +86,8 @@ class _Pickler(pickle.Pickler):
         return None
 
 
-def _signature(data: bytes) -> bytes:
+def signature_of(data: bytes) -> bytes:
+    """Return the signature by which this user recognizes their own pickle."""
     key = VARIABLES.get("QUORUM_STATE_KEY", "").encode() or _key(trust_folder() / "state-key")
     return hmac.digest(key, data, "sha256")
 

@@ -1,0 +1,133 @@
+"""Moves the old rows of an embedded log to Parquet, beside the desk.
+
+    write a segment's files ─▶ read them back ─▶ list them in the log ─▶ delete their rows ─▶ upload them
+
+Each step can be repeated, and none deletes what the one before has not made durable. So a kill, a full disk or an
+outage of S3 only delays it. All that an ordinary start reads stays in SQLite.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from logging import getLogger
+
+from quorum.archive.lake.chain_elements import File, digest_of, file_of
+from quorum.display.output import printable
+from quorum.schemas.base import NS_PER_DAY, derived_event
+from quorum.schemas.codec import UNREADABLE, encode
+from quorum.schemas.errors import LogError, QuorumError
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.schemas.topics import JOURNAL, SNAPSHOTS
+from quorum.streams.embedded.log import EmbeddedLog, EmbeddedWatcher
+from quorum.streams.embedded.parts import MANIFESTS, Manifest, PartFile, Row, parquet_of, rows_of
+from quorum.streams.embedded.store import INPUTS
+from quorum.streams.journal.intake import REMEMBERED_IDS
+from quorum.streams.supervision import Part, Turns
+
+RECENT_NS = 2 * NS_PER_DAY
+"""Age up to which rows stay. Gateway, alerts and web UI look back a little over a day when they start."""
+SEGMENT_BYTES = 8 << 20
+"""Size of a segment's events, which are in memory while it is written."""
+LOOK_S, RETRY_S, PAUSE_S = 10.0, 60.0, 0.005
+log = getLogger("quorum.archiver")
+
+
+class Archiver(Part):
+    """Archives the log whose folder this process owns."""
+
+    def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], lake: str = "") -> None:
+        """`lake` is an absolute path or `s3://BUCKET/PREFIX`. Without it, new files stay in the book's folder."""
+        self._log, self._store, self._lake, self._clock = event_log, event_log.store, event_log.store.lake, clock
+        self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
+        self._is_tidy, self._alerted_on = False, 0
+
+    def turns(self) -> Turns:
+        """Archive. A failure is an alert, and leaves the process healthy: nobody should restart the book for it."""
+        while True:
+            yield LOOK_S
+            try:
+                for _ in self.steps():
+                    yield PAUSE_S
+            except (QuorumError, OSError) as error:
+                self._report(error)
+                yield RETRY_S
+
+    def steps(self) -> Iterator[None]:
+        """Do all that is due, and yield between short steps. Raises LogError, StoreError or OSError."""
+        if not self._is_tidy:
+            yield from self._store.prune()  # first, because it makes room
+        while self._write_segment():
+            self._is_tidy = False
+            yield from self._store.prune()
+        if not self._is_tidy and self._store.newest_manifest():
+            EmbeddedWatcher.save(self._store)
+            yield from self._upload()
+        self._is_tidy = True
+
+    def _needed_from(self) -> int:
+        """Return the first position that a start may read."""
+        store = self._store
+        saved, waiting = store.last(SNAPSHOTS), store.page(dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        remembered = store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)
+        return min(remembered, saved.position if saved else 0, *(row.position for row in waiting))
+
+    def _write_segment(self) -> bool:
+        """Write the next segment if it is full. Its end depends only on the rows, so a repeat writes the same files."""
+        previous = self._store.newest_manifest()
+        first = previous.last + 1 if previous else 1
+        end = self._store.row_after_bytes(first, SEGMENT_BYTES)
+        if not end or end.written_at > self._clock() - RECENT_NS or end.position >= self._needed_from():
+            return False
+        groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
+        for row, stream in self._store.rows_between(first, end.position):
+            groups[row.topic, stream].append(row)
+        files = dict(self._write_file(first, *kind, rows) for kind, rows in sorted(groups.items()))
+        manifest = Manifest(
+            book=self._log.book,
+            first=first,
+            next=end.position + 1,
+            files=list(files.values()),
+            previous=previous.sha256 if previous else "",
+        )
+        name, data = f"{MANIFESTS}/{first:020d}.json", encode(manifest)
+        self._lake.write(name, data)
+        self._store.add_segment([*files, PartFile(name, digest_of(data), MANIFESTS, "", first, end.position)])
+        return True
+
+    def _write_file(self, first: int, topic: str, stream: str, rows: list[Row]) -> tuple[PartFile, File]:
+        name = f"{topic}/{first:020d}{stream and '-'}{stream}.parquet"
+        try:
+            data = parquet_of(rows)
+        except UNREADABLE:
+            raise LogError(f"{self._log.where}: an event for {name} is damaged; restore a backup") from None
+        self._lake.write(name, data)
+        file = PartFile(name, digest_of(data), topic, stream, first, rows[-1].position)
+        if rows_of(self._lake.read(file), topic) != rows:
+            raise LogError(f"{self._log.where}: {name} does not give back its events; please report this")
+        return file, file_of(name, data, len(rows))
+
+    def _upload(self) -> Iterator[None]:
+        """Bring all files to the lake, each manifest after its files. Then delete the copies in the book's folder."""
+        if not self._place:
+            return
+        local = {each.key for each in self._lake.local.list("")}
+        for file in self._store.files():
+            if file.place != self._place:
+                self._lake.write(file.name, self._lake.read(file), self._place)
+                self._lake.read(moved := file._replace(place=self._place))
+                self._store.relocate(moved)
+                yield
+            if file.name in local:
+                self._lake.local.delete(file.name)
+
+    def _report(self, error: Exception) -> None:
+        """Log a failure, and raise an alert once a day. The sentinel reports a log that cannot be written."""
+        now, book = self._clock(), self._log.book
+        text = printable(f"old events stay on this disk until they can be archived: {error}")[:MAX_NOTE_CHARS]
+        log.warning(text)
+        if (day := now // NS_PER_DAY) != self._alerted_on and not self._store.failure:
+            alert = derived_event(AlertRaised, book, "archiver", now, book=book, at=now, severity="warning", text=text)
+            self._log.publisher(self._clock).publish([alert])
+            self._alerted_on = day

@@ -35,7 +35,7 @@ def value_of(desk: Desk) -> BookValue:
             priced_at=min(filter(None, (each.market.priced_at for each in held or trading or watched)), default=0),
             stale=tuple(each.name for each in stale[:MOST_NAMED]),
             stale_count=len(stale),
-            opens_at=0 if trading else min(min(opens, default=0), LATEST_NS - 1),
+            opens_at=0 if trading else min(first_open, LATEST_NS - 1),
             positions=tuple(_position(desk, each) for each in held[:MOST_NAMED]),
         )
 

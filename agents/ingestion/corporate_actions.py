@@ -79,9 +79,16 @@ def _effects(desk: Desk, holding: Holding, event: ActionTaken) -> ActionApplied:
         quantity=plain(quantity),
         cash=plain((cash * instrument.multiplier).quantize(COST_STEP)),
         price=plain(exact(float(price))),
-        factor=float(price / last) if last else old / new,
+        factor=float(price / last) if last else _factor_of_history(holding, event),
         lot_size=plain(instrument.lot_size),
         tick_size=instrument.tick_size and plain(instrument.tick_size),
         new_shares=new,
         old_shares=old,
     )
+
+
+def _factor_of_history(holding: Holding, event: ActionTaken) -> float:
+    """Return by what an action scales the indicators of a book that has warmed up, but has not yet seen a price."""
+    if event.action == "dividend" and event.per_share < holding.market.close:
+        return 1 - event.per_share / holding.market.close
+    return float(1 / event.ratio)

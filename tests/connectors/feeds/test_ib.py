@@ -10,15 +10,18 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from types import SimpleNamespace
 from typing import Any, Self
+from unittest.mock import AsyncMock
 
 import pytest
 
+from quorum.connectors.feeds.corporate_actions import Announced, local_date
 from quorum.connectors.feeds.ib import InteractiveBrokers
 from quorum.connectors.feeds.protocol import Newest
 from quorum.connectors.feeds.settings import IbFeed
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from tests.connectors.feeds.faulty_venue import START_S, Run, VirtualTime
 from tests.contracts.feeds import Listener
@@ -271,3 +274,19 @@ def test_a_silent_subscription_is_renewed_only_if_the_contract_trades(
     run = Run(InteractiveBrokers("es", settings(publish=(kind,))), clock, 170)
     assert (run.severities, len(run.reconnects)) == ([(ES, "warning")] * is_open, is_open)
     assert len(run.events) == (1 + is_open if kind == "bars" else 0)
+
+
+@pytest.mark.usefixtures("broker")
+def test_us_stocks_get_their_actions_from_yahoo_and_others_a_warning(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock = VirtualTime()
+    yahoo = SimpleNamespace(
+        fetch_actions=AsyncMock(return_value=[Announced("BRK-B", local_date(clock.now()), "split", 4)])
+    )
+    monkeypatch.setitem(sys.modules, "quorum.connectors.feeds.yahoo", yahoo)
+    monkeypatch.setattr("quorum.connectors.feeds.ib.find_spec", bool)
+    stocks = {
+        "A": IbContract(type="stock", symbol="BRK B"),
+        "B": IbContract(type="stock", symbol="SAP", currency="EUR"),
+    }
+    run = Run(InteractiveBrokers("ib", IbFeed(contracts=stocks)), clock, 30)
+    assert ([each.per_share for each in run.of(ActionTaken)], run.severities) == ([4], [("B", "warning")])

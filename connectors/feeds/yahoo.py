@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from datetime import UTC, date, datetime, timedelta
+from http import HTTPStatus
 from itertools import pairwise
 from math import isnan
 from typing import Any
@@ -120,6 +121,7 @@ def _rounded(amount: float) -> float:
 def _history(symbol: str, **query: str) -> list[Row]:
     """Return the rows of yfinance's table, each with its local time as `at`. Raises ccxt's errors."""
     yfinance.config.debug.hide_exceptions = False
+    yfinance.data.YfData.cache_get.cache_clear()  # it would keep an outage's page as the ticker's time zone
     try:
         table = yfinance.Ticker(symbol.removesuffix("/USD")).history(auto_adjust=False, **query)
     except yfinance.exceptions.YFTickerMissingError:
@@ -127,5 +129,7 @@ def _history(symbol: str, **query: str) -> list[Row]:
     except yfinance.exceptions.YFRateLimitError as error:
         raise ccxt.RateLimitExceeded(str(error)) from None
     except Exception as error:  # noqa: BLE001 - yfinance passes on those of its HTTP client and its parser
+        if getattr(getattr(error, "response", None), "status_code", None) == HTTPStatus.NOT_FOUND:  # no such ticker
+            return []
         raise ccxt.NetworkError(str(error)) from None
     return [row | {"at": at} for at, row in zip(table.index, table.to_dict("records"), strict=True)]

@@ -40,7 +40,7 @@ def serve_yahoo(monkeypatch: pytest.MonkeyPatch, folder: Path, answer: object) -
     yfinance.set_tz_cache_location(str(folder))
     response = Mock(text=json.dumps(answer), json=lambda: json.loads(json.dumps(answer)))
     for name in ("get", "cache_get"):
-        monkeypatch.setattr(yfinance.data.YfData, name, lambda *_, **__: response)
+        monkeypatch.setattr(yfinance.data.YfData, name, Mock(return_value=response))
 
 
 @pytest.mark.parametrize(("quoted", "currency", "unit"), [("USD", "USD", 1), ("GBp", "GBP", 100)])

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+from copy import deepcopy
 from datetime import date
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from quorum.connectors.feeds.ccxt_exchange import make_venue
 from quorum.connectors.feeds.from_instruments import implied_feeds
 from quorum.connectors.feeds.settings import ExchangeFeed
+from quorum.connectors.lazy_ccxt import ccxt
 from quorum.schemas.base import NS_PER_S
 from quorum.storage.book.files import load_book
 from quorum.streams.ops.feed_history import history_ends, venue_histories
@@ -21,6 +24,8 @@ from tests.connectors.sources.services import Article, Services
 from tests.contracts.feeds import Listener
 
 pytest.importorskip("yfinance", reason="run `make crosscheck`")  # or the module below is only half loaded
+
+import yfinance
 
 from tests.crosscheck.test_stock_downloads import OPENS, serve_yahoo
 
@@ -69,6 +74,17 @@ def test_on_friday_morning_it_gets_each_finished_day_once_and_the_last_price(
     assert (quote.key, quote.bid, quote.ask) == ("SPY/USD@yahoo", 54, 54)
     now_s += 600  # no trade since, as when the market is closed
     assert asyncio.run(make_venue(feeds["yahoo"]).fetch_bids_asks(["SPY/USD"])) == {}
+
+
+def test_an_outage_at_the_first_request_is_not_remembered(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    yfinance.set_tz_cache_location(str(tmp_path))
+    venue = make_venue(ExchangeFeed(exchange="yahoo", symbols=("DIA/USD",), transport="rest", publish=("bars",)))
+    get = Mock(return_value=Mock(text="<html>", json=Mock(side_effect=ValueError("no JSON"))))
+    monkeypatch.setattr(yfinance.data.YfData, "get", get)
+    with pytest.raises(ccxt.NetworkError):
+        asyncio.run(venue.fetch_markets())
+    get.return_value = Mock(text="", json=lambda: {"chart": {"result": [deepcopy(CHART)], "error": None}})
+    assert [each["symbol"] for each in asyncio.run(venue.fetch_markets())] == ["DIA/USD"]
 
 
 def test_live_bars_and_dividends_are_those_that_were_traded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

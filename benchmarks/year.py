@@ -17,7 +17,7 @@ import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from multiprocessing.queues import Queue
 from pathlib import Path
@@ -65,7 +65,7 @@ def play(months: int, ended: Queue[int], log: EmbeddedLog) -> None:
         if (at - START) % MONTH_NS == 0:
             ended.put(WEEK_CLOCK[0])
             time.sleep(SETTLE_S)
-            os.kill(os.getpid(), signal.SIGSTOP)
+            signal.raise_signal(signal.SIGSTOP)
 
 
 def stamp(key: str) -> dict[str, Any]:
@@ -87,6 +87,8 @@ def be_paper(books: Path, now: int, feed: Feed | None, *arguments: str) -> None:
         patch.object(owner, name, lambda *_: WEEK_CLOCK[0]).start()
     for interval in ("embedded.host.SNAPSHOT_EVERY_NS", "strategy.worker.SAVE_EVERY_NS"):
         patch(f"quorum.streams.{interval}", NS_PER_DAY // 4).start()
+    with suppress(AttributeError):  # earlier commits have none
+        patch("quorum.streams.embedded.archiver.LOOK_S", 0.5).start()  # its ten seconds would be a week here
     paper.paper(books.parent / "output", *arguments)
 
 

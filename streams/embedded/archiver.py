@@ -8,20 +8,18 @@ outage of S3 only delays it. All that an ordinary start reads stays in SQLite.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from logging import getLogger
 
-from quorum.archive.lake.chain_elements import File, digest_of, file_of
 from quorum.display.output import printable
 from quorum.schemas.base import NS_PER_DAY, derived_event
-from quorum.schemas.codec import UNREADABLE, encode
-from quorum.schemas.errors import LogError, QuorumError
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import JOURNAL, SNAPSHOTS
 from quorum.streams.embedded.log import EmbeddedLog, EmbeddedWatcher
-from quorum.streams.embedded.parts import MANIFESTS, Manifest, PartFile, Row, parquet_of, rows_of
+from quorum.streams.embedded.parts import Row
+from quorum.streams.embedded.segment_writer import write_in_child
 from quorum.streams.embedded.store import INPUTS
 from quorum.streams.journal.intake import REMEMBERED_IDS
 from quorum.streams.supervision import Part, Turns
@@ -42,6 +40,8 @@ class Archiver(Part):
         self._log, self._store, self._lake, self._clock = event_log, event_log.store, event_log.store.lake, clock
         self._place = lake and f"{lake.rstrip('/')}/{event_log.book}/{self._store.lake_id}"
         self._is_tidy, self._alerted_on = False, 0
+        self._end: Row | None = None
+        """The last row of the next segment, once that is known."""
 
     def turns(self) -> Turns:
         """Archive. A failure is an alert, and leaves the process healthy: nobody should restart the book for it."""
@@ -62,7 +62,7 @@ class Archiver(Part):
             self._is_tidy = False
             yield from self._store.prune()
         if not self._is_tidy and self._store.newest_manifest():
-            EmbeddedWatcher.save(self._store)
+            EmbeddedWatcher.save(self._store)  # an upgrade may have made the last one useless
             yield from self._upload()
         self._is_tidy = True
 
@@ -75,38 +75,18 @@ class Archiver(Part):
 
     def _write_segment(self) -> bool:
         """Write the next segment if it is full. Its end depends only on the rows, so a repeat writes the same files."""
+        if not (needed := self._needed_from()):
+            return False
         previous = self._store.newest_manifest()
         first = previous.last + 1 if previous else 1
-        end = self._store.row_after_bytes(first, SEGMENT_BYTES)
-        if not end or end.written_at > self._clock() - RECENT_NS or end.position >= self._needed_from():
+        if not self._end or self._end.position < first:
+            self._end = self._store.row_after_bytes(first, SEGMENT_BYTES)
+        end = self._end
+        if not end or end.written_at > self._clock() - RECENT_NS or end.position >= needed:
             return False
-        groups: dict[tuple[str, str], list[Row]] = defaultdict(list)
-        for row, stream in self._store.rows_between(first, end.position):
-            groups[row.topic, stream].append(row)
-        files = dict(self._write_file(first, *kind, rows) for kind, rows in sorted(groups.items()))
-        manifest = Manifest(
-            book=self._log.book,
-            first=first,
-            next=end.position + 1,
-            files=list(files.values()),
-            previous=previous.sha256 if previous else "",
-        )
-        name, data = f"{MANIFESTS}/{first:020d}.json", encode(manifest)
-        self._lake.write(name, data)
-        self._store.add_segment([*files, PartFile(name, digest_of(data), MANIFESTS, "", first, end.position)])
+        EmbeddedWatcher.save(self._store)  # while its rows are still at hand
+        self._store.add_segment(write_in_child(self._store, first, end.position))
         return True
-
-    def _write_file(self, first: int, topic: str, stream: str, rows: list[Row]) -> tuple[PartFile, File]:
-        name = f"{topic}/{first:020d}{stream and '-'}{stream}.parquet"
-        try:
-            data = parquet_of(rows)
-        except UNREADABLE:
-            raise LogError(f"{self._log.where}: an event for {name} is damaged; restore a backup") from None
-        self._lake.write(name, data)
-        file = PartFile(name, digest_of(data), topic, stream, first, rows[-1].position)
-        if rows_of(self._lake.read(file), topic) != rows:
-            raise LogError(f"{self._log.where}: {name} does not give back its events; please report this")
-        return file, file_of(name, data, len(rows))
 
     def _upload(self) -> Iterator[None]:
         """Bring all files to the lake, each manifest after its files. Then delete the copies in the book's folder."""

@@ -74,13 +74,12 @@ class _Columns(msgspec.Struct, gc=False):
 
 
 def parquet_of(rows: Iterable[Row]) -> bytes:
-    """Encode rows. Arrow reads them as lines of JSON, which it does without the interpreter lock."""
+    """Encode rows. Arrow gets them as lines of JSON, because it imports pandas to convert Python objects."""
     import pyarrow as pa  # noqa: PLC0415 - slow to import, and most commands read no old rows
     from pyarrow import json, parquet  # noqa: PLC0415
 
     lines, decode = bytearray(), msgspec.json.Decoder(_Columns).decode
     for position, topic, written_at, value in rows:
-        give_way()
         own = {"offset": position, "topic": topic, "written_at": written_at, "event": value.decode()}
         lines += msgspec.json.encode(msgspec.structs.asdict(decode(value)) | own) + b"\n"
     schema = pa.schema(dict.fromkeys(_NUMBERS, pa.int64()) | dict.fromkeys((*_NAMES, "event"), pa.string()))

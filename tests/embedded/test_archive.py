@@ -30,6 +30,7 @@ from quorum.streams.embedded.archiver import Archiver
 from quorum.streams.embedded.backup import back_up
 from quorum.streams.embedded.log import EmbeddedFollower, EmbeddedLog
 from quorum.streams.embedded.parts import Lake
+from quorum.streams.embedded.segment_writer import write_in_child, write_segment
 from quorum.streams.embedded.store import FILE, Row, Store
 from quorum.streams.ops import live_timelines
 from quorum.streams.ops.live_timelines import Follower
@@ -38,8 +39,13 @@ from tests.cli.commands import quorum
 from tests.embedded.rig import BOOK, Rig, running
 
 EVERYTHING = {topic.name: 0 for topic in TOPICS}
-SMALL = {
-    archiver: {"RECENT_NS": 10 * NS_PER_S, "SEGMENT_BYTES": 20_000, "REMEMBERED_IDS": 20},
+SMALL: dict[object, dict[str, object]] = {
+    archiver: {
+        "RECENT_NS": 10 * NS_PER_S,
+        "SEGMENT_BYTES": 20_000,
+        "REMEMBERED_IDS": 20,
+        "write_in_child": write_segment,
+    },
     host: {"REMEMBERED_IDS": 20},
     strategy: {"MAX_SKEW_NS": NS_PER_S},
     store: {"OVERLAP_ROWS": 2, "PAGE": 17, "PRUNED_ROWS": 40},
@@ -247,3 +253,11 @@ def test_a_book_continues_from_a_backup_that_was_made_while_it_traded(rig: Rig, 
     assert not lost.exists()
     for taken in (restored.where, tmp_path / "run", out):
         assert "neither empty nor a backup" in quorum("books", "backup", BOOK.name, "--out", taken).err
+
+
+@pytest.mark.slow
+def test_the_writers_process_gives_the_same_files_or_its_reason(rig: Rig) -> None:
+    assert write_in_child(rig.log.store, 1, 99) == write_segment(rig.log.store, 1, 99)
+    archive(rig)
+    with pytest.raises(LogError, match="from 1 on have already been archived"):
+        write_in_child(rig.log.store, 1, 99)

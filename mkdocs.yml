@@ -57,7 +57,9 @@ nav:
           - training.md
       - Live:
           - paper.md
+          - server.md
           - phone.md
+          - months.md
           - live.md
           - control.md
           - venues.md

@@ -143,8 +143,8 @@ def test_a_failure_at_any_write_loses_nothing_and_the_next_start_finishes(rig: R
             with (
                 patch.multiple(FolderStore, put=failing(FolderStore.put), delete=failing(FolderStore.delete)),
                 patch.multiple(Store, add_segment=failing(Store.add_segment), _query=failing(Store._query)),
-                own.store.owned(),
                 suppress(OSError),
+                own.store.owned(),
             ):
                 archive(rig, lake, own)
             assert rows(own.store) == before

@@ -44,6 +44,8 @@ from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
 Trigger = Literal["cadence", "news", "request"]
+FEED_START_NS = 5 * NS_PER_MIN
+"""Time that feeds get after a downtime, before a question that it has delayed stops waiting for them."""
 
 
 def adapt(desk: Desk, before: Book) -> None:
@@ -110,10 +112,21 @@ def _take_due(desk: Desk, schedule: Schedule, names: list[str]) -> list[Holding]
         schedule.next_at = next_question(desk.book, desk.holdings[names[0]].calendar, now + deadline)
     due = [desk.holdings[name] for name in schedule.awaited if name in desk.holdings]
     can_wait = now + BAR_POLL_NS + deadline <= schedule.next_at
-    late = {each.name: None for each in due if can_wait and is_bar_due(desk, each) and _is_voted_on(desk, each)}
+    late = {
+        each.name: None for each in due if can_wait and _lacks_price(desk, each, schedule) and _is_voted_on(desk, each)
+    }
     late = {each.name: None for each in due} if late and desk.book.votes_on_weights else late
     schedule.awaited = [*late]
     return [each for each in due if each.name not in late]
+
+
+def _lacks_price(desk: Desk, holding: Holding, schedule: Schedule) -> bool:
+    """Return whether a bar has just ended, or the question fell due in a downtime whose prices have yet to come."""
+    back_at = desk.breakers.catching_up_until
+    is_missed = schedule.last_at < back_at and desk.now < back_at + FEED_START_NS
+    return is_bar_due(desk, holding) or (
+        is_missed and holding.clock.age(holding.market.priced_at, schedule.last_at) > 0
+    )
 
 
 def _has_fresh_price(desk: Desk, holding: Holding) -> bool:

@@ -30,14 +30,19 @@ def is_bar_due(desk: Desk, holding: Holding) -> bool:
 def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
     """Return whether a live feed owes a bar of one of these instruments: by the clock, or because another has come.
 
-    Nobody waits for a feed that has missed the bar before, too, or whose last bar has only just ended.
+    Nobody waits for a feed that has missed the bar before, too, or whose last bar has only just ended. But right after
+    a downtime, every feed gets the time to fetch what it has missed.
     """
     ended_at, observed_at = desk.live_bar
     if not ended_at:
         return False
     bar_ns, has_just_come = desk.bar_s * NS_PER_S, desk.now - observed_at < grace_ns(desk.bar_s)
+    back_at = desk.breakers.catching_up_until
+    is_just_back = 0 <= desk.now - back_at < grace_ns(desk.bar_s)
     for holding in map(desk.holdings.__getitem__, instruments):
         market, age = holding.market, holding.clock.age
+        if is_just_back and market.closed_until and age(market.closed_until * NS_PER_S, back_at) >= bar_ns:
+            return True
         is_alive = market.bar_delay and age(market.priced_at, desk.now) < 2 * bar_ns
         if not is_alive or desk.now - market.priced_at < grace_ns(_length_ns(holding) // NS_PER_S):
             continue

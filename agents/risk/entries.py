@@ -153,18 +153,18 @@ def _wait_or_cut(
     """Cut an entry, unless it lacks room that another instrument is about to free.
 
     It waits only for orders from before its wait began. Otherwise new weights with each bar would wait for ever.
-    A weight that has waited in vain takes what there is, and the rest later.
+    A weight that waits no longer takes what there is, and the rest later.
     """
-    desk, holding, is_overdue = room.desk, request.holding, False
+    desk, holding, may_get_more = room.desk, request.holding, False
     since = (request.earlier and request.earlier.for_exits_since) or desk.now
     for limit, granted in shares.items():
-        is_eased = any(at <= since and name != holding.name for at, name in reductions[limit])
-        if is_eased and (holding.name, request.entry.terms.side) in granted:
-            is_overdue = desk.now >= decisions.patience_ends(desk, holding, since)
-            if not is_overdue:
+        placed = [at for at, name in reductions[limit] if name != holding.name]
+        if placed and (holding.name, request.entry.terms.side) in granted:
+            may_get_more = True
+            if min(placed) <= since and desk.now < decisions.patience_ends(desk, holding, since):
                 return Denial(WAITING_FOR_EXITS, limit.name, figure(limit.value))
     cut = _cut(room, request, shares)
-    if is_overdue and isinstance(cut, Cut) and holding.goal.unit == "weight":
+    if may_get_more and isinstance(cut, Cut) and holding.goal.unit == "weight":
         cut.is_final = False
     return cut
 

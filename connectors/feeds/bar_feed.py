@@ -107,7 +107,7 @@ class Bars:
         self._wanted = asyncio.Event()
         """Set when the stream has moved on without completing a bar."""
         self.has_caught_up = False
-        """Whether the bars that had closed at the start have been requested."""
+        """Whether the bars that had closed at the start have been published, or cannot be fetched."""
         self._holding_since = 0
         """When a quote first had to wait for that, in ns."""
 
@@ -172,7 +172,8 @@ class Bars:
                 self._next_ms = self._next_ms or self._opening_ms(began)
                 has_worked = await try_request(self._venue, self._sink, self.repair, stream)
                 self._publish_final()
-            self.has_caught_up |= has_worked or 0 < self._holding_since <= self._sink.now() - MAX_HOLD_NS
+            has_held_long = 0 < self._holding_since <= self._sink.now() - MAX_HOLD_NS
+            self.has_caught_up |= not self._final if has_worked else has_held_long
             failures = 0 if has_worked else failures + 1
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(self._wait_s(), self._retry_s(failures), beat_s or inf)):
@@ -303,6 +304,8 @@ class Bars:
 
     def _is_surprising(self, after_gap: _Seen) -> bool:
         """Return whether a gap is worth a wait. Where gaps are normal, that must not make the next bar late."""
+        if after_gap.at - after_gap.candle[0] * NS_PER_MS > LONGEST_LAG_NS:  # the book would trade on the bar before it
+            return False
         is_prompt = after_gap.at - self._end_of(after_gap.candle[0]) < IN_FLIGHT_NS
         is_short = after_gap.candle[0] * NS_PER_MS == self._end_of(self._next_ms)
         return self._traits.gapless or (self._in_a_row >= REGULAR_BARS and is_prompt and is_short)

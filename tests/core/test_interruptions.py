@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from typing import Any
 
 import pytest
 
-from quorum import FLAT, LONG, Want
+from quorum import FLAT, LONG, Want, portfolio
+from quorum.indicators import across, close
 from quorum.replay.exchange.instrument_orders import Listing
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.events.control import BacklogFound, BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.weights import WeightsWanted
 from tests.core.runs import at, daily_book, days, event, late, quote, replayed, scripted, weighted
 
 SECOND, MINUTE = 1 / 86_400, 1 / 1_440
@@ -82,3 +85,24 @@ def test_the_kill_switch_closes_the_position_and_cancels_the_ladder() -> None:
     done = replayed(daily_book(), rule, market, [event(KillSwitchPulled, 2, **BY)])
     assert done.fills() == [(1, "A", 50, 100), (2, "A", -50, 100)]
     assert (done.loop.desk.active, done.loop.desk.accounts.cash) == ({}, Decimal(100_000))
+
+
+@pytest.mark.parametrize(("comes_at", "bought"), [(3.3, "B"), (3.59, "A")])
+def test_a_portfolio_waits_for_a_late_daily_bar_until_half_an_hour_before_the_open(
+    comes_at: float, bought: str
+) -> None:
+    @portfolio(every="session")
+    def dearest(day: Any, prices: Any = across(close)) -> object:  # noqa: B008
+        return {max(prices, key=prices.get): 0.5} if day.day == 3 else None
+
+    a, b = days(None, 100, 100, 100), days(None, 50, 200, 200, of=1)
+    market = [a[0], b[0], late(a[1], 3 + MINUTE / 2), late(b[1], comes_at), a[2], b[2]]
+    done = replayed(daily_book("AB", {"calendar": "XNYS"}), dearest, market)
+    assert done.of(WeightsWanted)[0].weights == {f"{bought}/USD@x": 0.5}
+
+
+def test_after_a_downtime_an_old_entry_waits_for_the_missed_bar() -> None:
+    first, missed = days(100, 100)
+    market = [late(first, 1 + 3 * MINUTE), quote(2.5 + SECOND, 100), late(missed, 2.5 + 5 * SECOND), quote(2.6, 100)]
+    done = replayed(daily_book(), scripted(LONG, FLAT), market, [event(BacklogFound, 1.1, until=at(2.5))])
+    assert done.of(OrderRequested) == []

@@ -78,7 +78,7 @@ class SavedInputs(Struct):
     bar_s: int
     instruments: dict[str, Learned]
     waiting: Waiting
-    dividends: list[tuple[str, float]]
+    dividends: list[tuple[str, float, int]]
 
 
 class Inputs:
@@ -118,8 +118,8 @@ class Inputs:
         """By instrument, how many shares one has become."""
         self._last: list[Candle | None] = [None] * len(names)
         self._forming: list[dict[int, Candle | None]] = [{} for _ in names]
-        self._dividends: list[tuple[str, float]] = []
-        """Instrument and amount of those that have come after a bar which is still waiting."""
+        self._dividends: list[tuple[str, float, int]] = []
+        """Instrument and amount of those that have come after a bar which is still waiting, and that bar's start."""
         self._estimate: tuple[object, list[int]] | None = None
         """What `bars_needed` was last estimated from, and the result. A live book asks at every bar."""
 
@@ -177,8 +177,11 @@ class Inputs:
         """Take the bars of a moment, or none at `moments.due`. Yield those of each period that is complete."""
         for period in self.moments.complete(closed, now):
             yield period
-            while self._dividends:
-                self._reinvest(*self._dividends.pop(0))
+            for each in [*self._dividends]:
+                name, amount, after = each
+                if any((holding.name, bar.start) == (name, after) for holding, bar in period):
+                    self._dividends.remove(each)
+                    self._reinvest(name, amount)
 
     def rounds(self, closed: Closed) -> Sequence[Bars]:
         """Return the bars of all timeframes that close with those of a period.
@@ -288,15 +291,14 @@ class Inputs:
 
     def follow_action(self, taken: ActionTaken, action: ActionApplied) -> None:
         """Follow a corporate action. In Tokyo, an ex-date begins while the last bar still waits for New York's."""
-        holding, waiting = self.desk.holdings[action.instrument], self.moments.bars
+        holding = self.desk.holdings[action.instrument]
         if action.action == "split":
             self.shares[holding.index] *= action.new_shares / action.old_shares
-            if holding in waiting:
-                waiting[holding] = waiting[holding].of_shares(action.old_shares / action.new_shares)
+            self.moments.restate(holding, action.old_shares / action.new_shares)
         elif action.action == "delisting":
             self._follows_members = True
-        elif holding in waiting:
-            self._dividends.append((holding.name, taken.per_share * self.shares[holding.index]))
+        elif waiting := self.moments.newest(holding):
+            self._dividends.append((holding.name, taken.per_share * self.shares[holding.index], waiting.start))
         else:
             self._reinvest(holding.name, taken.per_share * self.shares[holding.index])
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import insort
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
@@ -10,11 +11,14 @@ from quorum.agents.common.bars import Candle
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.zones import DAY_S
 
 LONGEST_WAIT_S = 30
 """How long after the first live bar the others are awaited; at most a twentieth of a bar. A simulated order that is
 this late still fills at the next open."""
+BEFORE_OPEN_NS = 30 * NS_PER_MIN
+"""How long before the open a daily bar is given up. That leaves time for votes and for the opening auction."""
 MAX_MISSED = 3
 """Periods that a live feed may miss in a row. After that, nobody waits for it until it sends a bar again."""
 Closed = list[tuple[Holding, Candle]]
@@ -27,6 +31,7 @@ class Waiting(Struct):
     awaited: dict[str, int] = {}
     missed: dict[str, int] = {}
     start: int = 0
+    later: list[tuple[str, Candle]] = []
 
 
 class Moments:
@@ -38,6 +43,8 @@ class Moments:
         self._grace = min(LONGEST_WAIT_S * NS_PER_S, desk.bar_s * NS_PER_S // 20)
         self.bars: dict[Holding, Candle] = {}
         """Those that wait for the others of their period."""
+        self._later: Closed = []
+        """Those of later periods, in order."""
         self._awaited: dict[Holding, int] = {}
         """Until when each missing bar is awaited."""
         self._missed = dict.fromkeys(desk.listed, 0)
@@ -51,52 +58,98 @@ class Moments:
             self._missed, self._start = dict.fromkeys(self._missed, 0), closed[0][1].start  # all have come at once
             yield closed
             return
-        for holding, bar in sorted(closed, key=lambda each: each[1].start):
-            if self.bars and (holding in self.bars or bar.start >= self._start + self._desk.bar_s):
+        for holding, bar in sorted(closed, key=_start_of):
+            if self._compared and (self._later or (self._awaited and holding.market.bar_delay)):
+                self._sort_in(holding, bar, now)
+                continue
+            if self._is_later(holding, bar):
                 yield self._release()
-            self._start = self._start if self.bars else bar.start
-            self.bars[holding], self._missed[holding] = bar, 0
-            self._awaited.pop(holding, None)
-        if self.bars:
+            self._add(holding, bar)
+        is_catching_up = bool(self._later)
+        while self.bars or self._later:
+            while self._later and not self._is_later(*self._later[0]):
+                self._add(*self._later.pop(0))
             if self.due == NEVER and len(self.bars) < len(self._missed):
-                self._awaited = dict(self._deadlines(now))
+                self._awaited = dict(self._deadlines(now, is_catching_up=is_catching_up))
             self.due = max(self._awaited.values(), default=now)
-            if self.due <= now:
-                yield self._release()
+            if self.due > now:
+                return
+            yield self._release()
+
+    def _is_later(self, holding: Holding, bar: Candle) -> bool:
+        return bool(self.bars) and (holding in self.bars or bar.start >= self._start + self._desk.bar_s)
+
+    def _add(self, holding: Holding, bar: Candle) -> None:
+        self._start = self._start if self.bars else bar.start
+        self.bars[holding], self._missed[holding] = bar, 0
+        self._awaited.pop(holding, None)
+
+    def _sort_in(self, holding: Holding, bar: Candle, now: int) -> None:
+        """Keep a live bar for its period. After an outage, all bars of one instrument come before the next one's."""
+        if bar.start + self._desk.bar_s <= self._start:  # its period comes first
+            self._later[:0] = self.bars.items()
+            self.bars, self._awaited, self.due = {}, {}, NEVER
+        elif self._is_later(holding, bar):
+            self._awaited = {x: min(at, now + self._grace) for x, at in self._awaited.items() if x is not holding}
+        insort(self._later, (holding, bar), key=_start_of)
+
+    def newest(self, holding: Holding) -> Candle | None:
+        """Return the last of an instrument's bars that wait here."""
+        return next((bar for each, bar in reversed(self._later) if each is holding), self.bars.get(holding))
+
+    def restate(self, holding: Holding, shares: float) -> None:
+        """Turn an instrument's waiting bars into those of a unit of so many shares."""
+        if holding in self.bars:
+            self.bars[holding] = self.bars[holding].of_shares(shares)
+        self._later = [(each, bar.of_shares(shares) if each is holding else bar) for each, bar in self._later]
 
     def saved(self) -> Waiting:
         """Return the state."""
         awaited, missed = ({holding.name: n for holding, n in each.items()} for each in (self._awaited, self._missed))
-        return Waiting({holding.name: bar for holding, bar in self.bars.items()}, awaited, missed, self._start)
+        bars, later = ([(holding.name, bar) for holding, bar in each] for each in (self.bars.items(), self._later))
+        return Waiting(dict(bars), awaited, missed, self._start, later)
 
     def restore(self, saved: Waiting) -> None:
         """Continue from a state, for the instruments that the book still has."""
         holdings = self._desk.holdings
         self.bars = {holdings[name]: bar for name, bar in saved.bars.items() if name in holdings}
+        self._later = [(holdings[name], bar) for name, bar in saved.later if name in holdings]
         self._awaited = {holdings[name]: at for name, at in saved.awaited.items() if name in holdings and self.bars}
         self._missed, self._start = {each: saved.missed.get(name, 0) for name, each in holdings.items()}, saved.start
-        self.due = max(self._awaited.values(), default=self._desk.now) if self.bars else NEVER
+        self.due = max(self._awaited.values(), default=self._desk.now) if self.bars or self._later else NEVER
 
-    def _deadlines(self, now: int) -> Iterable[tuple[Holding, int]]:
+    def _deadlines(self, now: int, *, is_catching_up: bool) -> Iterable[tuple[Holding, int]]:
         """Yield the instruments whose bars may still come. An archive's bars come exactly at their close, or never."""
         first, bar = next(iter(self.bars.items()))
-        own_close = _close(first.calendar, bar)
-        grace = self._grace if first.market.bar_delay or first.market.forming else 0
+        own_close, is_live = _close(first.calendar, bar), is_catching_up or first.market.bar_delay
+        grace = self._grace if is_live or first.market.forming else 0
+        free_until = self._free_until(now) if is_live else 0
         for holding, missed in self._missed.items():
             is_expected = missed < MAX_MISSED and holding.market.closed_until < bar.end
             if is_expected and holding not in self.bars and holding.instrument.is_member(bar.start * NS_PER_S):
                 close = _close(holding.calendar, bar)
-                usual = close + holding.market.bar_delay
-                if holding in self._compared and close >= own_close and usual > own_close:
-                    yield holding, max(usual, now) + grace
+                delay = holding.market.bar_delay
+                is_usual = delay < self._desk.bar_s * NS_PER_S and not close <= now < free_until  # or an outage's
+                usual = close + delay if is_usual else close
+                if holding in self._compared and close >= own_close and (usual > own_close or is_live):
+                    yield holding, now + grace if self._later else max(max(usual, now) + grace, free_until)
                 elif close == own_close:
                     yield holding, max(close, now) + grace if grace else now
+
+    def _free_until(self, now: int) -> int:
+        """Return until when the wait for a daily bar costs nothing, because all of the book's markets are closed."""
+        opens = (each.calendar.opens_at(now) if each.calendar else now for each in self._missed)
+        return min(opens) - BEFORE_OPEN_NS if self._desk.bar_s >= DAY_S else 0
 
     def _release(self) -> Closed:
         for holding in self._awaited:
             self._missed[holding] += 1
         closed, self.bars, self._awaited, self.due = list(self.bars.items()), {}, {}, NEVER
         return closed
+
+
+def _start_of(closed: tuple[Holding, Candle]) -> int:
+    return closed[1].start
 
 
 def _close(calendar: Calendar | None, bar: Candle) -> int:

@@ -418,3 +418,33 @@ def test_a_rotation_goes_on_at_once_after_an_exit_whose_dust_was_written_off() -
     scene.record(replace(filled(sale, 100), quantity=sale.quantity - dust, leaves_quantity=dust))
     scene.record(make_input(PositionAdjusted, 2, BTC, reason="dust", quantity=-dust, price=Decimal(0), order=sale.id))
     assert only(OrderRequested, scene.send(canceled(sale), clock(2.1))).key == ETH
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize(("minutes", "oldest"), [((4, 5, 6), 0.104), ((5, 6), 0.103)])
+def test_missed_bars_that_come_instrument_by_instrument_are_read_period_by_period(
+    minutes: tuple[int, ...], oldest: float, restarts: bool
+) -> None:
+    scene = scene_of("return {x: recent[x][0] / 1000 for x in recent}", "recent=across(window(3))", 'every="bar"')
+    for minute in (1, 2, 3):
+        step(scene, minute, 100 + minute, 90 + minute)
+    scene.send(*(bar(minute, 100.0 + minute, observed_at=at(6.5)) for minute in minutes))
+    if restarts:
+        scene.restart()
+    scene.send(*(bar(minute, 90.0 + minute, key=ETH, observed_at=at(6.51)) for minute in (4, 5, 6)), clock(6.52))
+    assert all_of(WeightsWanted, scene.emitted)[-1].weights == {BTC: oldest, ETH: 0.094}
+
+
+def test_a_weight_that_has_waited_since_an_earlier_rebalance_also_gets_the_room_of_the_newer_sale() -> None:
+    body = "return dict.fromkeys({1: 'AB', 2: 'AC', 3: 'CD'}[prices['E']], 0.5)"
+    names = [BTC.replace("BTC", each) for each in "ABCDE"]
+    scene = scene_of(body, "prices=across(close)", 'every="bar"', instruments=names, risk={"max_exposure_pct": 100})
+
+    def rebalance(minute: int) -> list[Event]:
+        bars = (bar(minute, float(minute) if name == names[-1] else 100.0, key=name) for name in names)
+        return scene.moment(*bars, clock(minute))
+
+    settle(scene, rebalance(1))
+    for sale in rebalance(2), rebalance(3):
+        settle(scene, sale)
+    assert [scene.desk.holdings[name].position.quantity for name in names] == [0, 0, 500, 500, 0]

@@ -127,3 +127,9 @@ def test_quotes_wait_only_seconds_for_bars_that_fail() -> None:
 def test_a_bar_follows_a_long_outage_within_half_a_minute() -> None:
     venue = FaultyVenue(fails=lambda _, at: 3_595 < at < 4_900, time=VirtualTime(3_590))
     assert venue.run(4_931, publish=("bars",), transport="rest", interval="1h", stale_s=0).bars == final(3_600)
+
+
+def test_later_candles_do_not_wait_for_one_that_has_long_been_missing() -> None:
+    venue = FaultyVenue(omits=lambda opened, _: opened == 0, time=VirtualTime(3_500))
+    run = venue.run(7_210, publish=("bars",), transport="rest", interval="1h")
+    assert (run.bars, run.delays) == (final(7_200), [2])

@@ -241,8 +241,13 @@ class Engine:
     def _may_need_open(self) -> bool:
         desk = self.desk
         if len(desk.listed) > 1:
-            return not desk.began_at and bool(desk.changed or desk.waiting or desk.scheduled or desk.has_voters)
-        return bool(desk.scheduled) and desk.bar_s >= DAY_S and not desk.began_at
+            return self._sees_opens and bool(desk.changed or desk.waiting or desk.scheduled or desk.has_voters)
+        return bool(desk.scheduled) and desk.bar_s >= DAY_S and self._sees_opens
+
+    @property
+    def _sees_opens(self) -> bool:
+        """Whether a bar's open can be known before the bar. A live book gets it only with the bar."""
+        return not self.desk.began_at
 
     def _open_bars(self, frame: Frame, lo: int) -> None:
         """Report the fills at the open of the next bars when they occur, if the desk has something to do after them.

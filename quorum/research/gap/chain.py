@@ -17,6 +17,7 @@ from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.archive.reader.files import Place
 from quorum.research.gap.account import Account, Changed, changes
 from quorum.research.gap.host import Host
+from quorum.research.gap.incidents import Incident, incidents
 from quorum.research.gap.inputs import Inputs, Voters
 from quorum.research.gap.session import PARTS, Compared, Session, Step
 from quorum.schemas.base import NS_PER_S, Event
@@ -62,6 +63,7 @@ class Gap(msgspec.Struct, frozen=True, kw_only=True):
     parts: dict[str, Part]
     market_events: Compared | None
     """Null without a reference archive; the data part is then not measured."""
+    incidents: list[Incident]
     caveats: list[str]
 
 
@@ -100,6 +102,7 @@ def split_gap(
             gap=plain(ended - backtest),
             parts={name: _part(steps, session, accounts) for name, steps in PARTS.items()},
             market_events=inputs.compared,
+            incidents=incidents(session, inputs.market(Step.BACKTEST).frame if archive else None),
             caveats=[*_of_inputs(session, inputs.compared, voters), *_of_accounts(accounts)],
         )
 

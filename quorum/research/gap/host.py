@@ -77,6 +77,10 @@ class Host(Backtest):
         self._account.mark(self.desk)
         return self._account
 
+    @property
+    def _sees_opens(self) -> bool:
+        return super()._sees_opens or self._step < Step.INPUT_DELAYS
+
     def _run_market(self, lo: int, hi: int) -> None:
         """Replay rows [lo, hi), in frames within which no other event has its rank."""
         frame, ranks = self._market.select(np.arange(lo, hi), self.desk.instruments)

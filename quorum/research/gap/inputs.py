@@ -10,9 +10,10 @@ from collections import Counter
 from collections.abc import Iterator
 from operator import attrgetter
 
+import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.frame import Frame
+from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.archive.reader.archive import open_archive
 from quorum.archive.reader.files import Place
@@ -53,6 +54,13 @@ from quorum.schemas.events.verdicts import (
 Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken | SeriesPublished
 
 
+def _before(session: Session, reference: Frame) -> Frame:
+    """Return the bars that had ended before the session began. A feed sends the last one, and the book trades on it."""
+    live = session.market.frame
+    is_first = (live.occurred_at < session.start) & (live.observed_at <= reference.observed_at[0])
+    return session.market.select(np.flatnonzero(is_first & (live.kind == BAR)), live.instruments).frame
+
+
 class Inputs:
     """The inputs of all steps. Without an archive, the session's own data is the reference."""
 
@@ -70,6 +78,8 @@ class Inputs:
                 raise ArchiveError(
                     f"{archive}: has no market data for the session's period; run `quorum data download`"
                 )
+            frames = _before(session, self._reference.frame), self._reference.frame
+            self._reference = ranked(Frame.joined(frames, source.instruments))
             self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)
             self._published = [*source.texts(), *source.funding(), *source.series(), *source.corporate_actions()]
         self._times = {(type(each), each.id): each.observed_at for each in self._published}

@@ -7,13 +7,15 @@ from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
 
-from quorum.display.formats import number, price, signed
+from quorum.display.formats import moment, number, price, signed
 from quorum.reports.pages.run_report import write_page
 from quorum.research.gap.account import Changed, Traded
 from quorum.research.gap.chain import Gap
+from quorum.research.gap.incidents import Incident
 
 MAX_ORDERS = 200
 """Maximum number of orders that the page lists for a step."""
+MAX_INCIDENTS = 3
 SMALL_CAPITAL = 100
 """Below it, the book's currency is taken to be a coin, for which two decimals are too few."""
 
@@ -70,7 +72,21 @@ def remarks(gap: Gap) -> Iterator[str]:
             f"The session missed {found.only_reference:,} of the archive's {found.shared + found.only_reference:,}"
             f" market events, saw {found.different:,} with other values, and {found.only_live:,} that are not in it."
         )
+    yield from _incidents(gap)
     yield from gap.caveats
+
+
+def _incidents(gap: Gap) -> Iterator[str]:
+    """Yield a sentence for each kind of incident, with the longest ones."""
+    for kind in dict.fromkeys(each.kind for each in gap.incidents):
+        own = sorted((each for each in gap.incidents if each.kind == kind), key=lambda each: each.start - each.end)
+        more = f"; and {len(own) - MAX_INCIDENTS:,} more, which --json lists" if len(own) > MAX_INCIDENTS else ""
+        yield f"{kind.capitalize()}: {'; '.join(map(_incident, own[:MAX_INCIDENTS]))}{more}."
+
+
+def _incident(each: Incident) -> str:
+    when = f"from {moment(each.start)} to {moment(each.end)}" if each.end > each.start else f"at {moment(each.start)}"
+    return f"{each.instrument} {when} {each.detail and f'({each.detail})'}".strip()
 
 
 def traded(side: Traded | None) -> str:

@@ -117,7 +117,11 @@ def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
     count = len(reference)
     times, places = live.observed_at.copy(), np.full(len(live), count)
     times[ours], places[ours] = reference.observed_at[theirs], theirs
-    moved = Frame(live.instruments, *live.columns._replace(observed_at=times), live.ids, depth=live.depth)
+    ends = live.occurred_at.copy()
+    ends[ours] = reference.occurred_at[theirs]
+    moved = Frame(
+        live.instruments, *live.columns._replace(occurred_at=ends, observed_at=times), live.ids, depth=live.depth
+    )
     different = int((live.values[ours] != reference.values[theirs]).any(axis=1).sum())
     market = ranked(moved).select(np.lexsort((places, times)), live.instruments)
     return market, Compared(len(ours), different, count - len(ours), len(live) - len(ours))
@@ -141,7 +145,8 @@ def _twins(live: Frame, reference: Frame) -> tuple[Ints, Ints]:
 
 def _identities(frame: Frame, *columns: Ints) -> Ints:
     interval_ns = np.where(frame.kind == BAR, frame.values[:, 5], 0).astype(np.int64)
-    return np.stack([frame.kind, frame.instrument, interval_ns, frame.occurred_at, *columns])
+    at = np.where(frame.kind == BAR, frame.number, frame.occurred_at)  # an archive ends a bar when its session does
+    return np.stack([frame.kind, frame.instrument, interval_ns, at, *columns])
 
 
 def _pairs(first: Ints, second: Ints) -> tuple[Ints, Ints]:

@@ -5,7 +5,7 @@ Each is a patch of one function. It is compiled and swapped in for a run; no fil
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
@@ -124,14 +124,14 @@ BUGS = {
 
 
 @contextmanager
-def planted(name: str) -> Iterator[None]:
+def planted(name: str, bugs: Mapping[str, Bug] = BUGS) -> Iterator[None]:
     """Run the block with a bug. Raises ValueError if its patch no longer fits the code."""
-    bug = BUGS[name]
+    bug = bugs[name]
     module = import_module(f"quorum.{bug.module}")
     path = str(module.__file__)
     source = Path(path).read_text("utf-8")
     if source.count(bug.right) != 1:
-        raise ValueError(f"bug {name}: {path} must contain {bug.right!r} once; adapt the patch in {__file__}")
+        raise ValueError(f"bug {name}: {path} must contain {bug.right!r} once; adapt the patch")
     right, wrong = (
         dict(_codes(compile(text, path, "exec"))) for text in (source, source.replace(bug.right, bug.wrong))
     )
@@ -141,7 +141,7 @@ def planted(name: str) -> Iterator[None]:
         if _text(right.get(function.__qualname__)) != _text(wrong.get(function.__qualname__))
     }
     if len(changed) != 1:
-        raise ValueError(f"bug {name}: changes {len(changed)} functions instead of one; adapt the patch in {__file__}")
+        raise ValueError(f"bug {name}: changes {len(changed)} functions instead of one; adapt the patch")
     try:
         for function in changed:
             function.__code__ = wrong[function.__qualname__]

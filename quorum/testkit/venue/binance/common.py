@@ -5,7 +5,7 @@ from __future__ import annotations
 import hmac
 import re
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from decimal import Decimal
 from functools import partial
 from typing import Any, ClassVar, TypeVar
@@ -322,15 +322,19 @@ class Binance(Dialect):
         names = {"a": "id", "f": "id", "l": "id", "p": "price", "q": "qty", "T": "time", "m": "isBuyerMaker"}
         return [{short: row[name] for short, name in names.items()} for row in self._trades(params)]
 
+    def bars_of(self, instrument: str, length_s: int, since_s: int) -> list[Candle]:
+        """Return candles, oldest first, with the unfinished one."""
+        return list(candles(self.engine.tape[instrument], length_s, since_s))
+
     def _candles(self, params: Row) -> list[list[Any]]:
         engine = self.engine
         length_ms = int(params["interval"][:-1]) * _UNIT_MS[params["interval"][-1]]
-        tape: Sequence[Print]
+        span = length_ms // 1000, int(params.get("startTime", 0)) // 1000
         if params["symbol"].startswith(engine.fee_in):  # the third currency of fees has a fixed price
             tape = [Print(1, int(params.get("startTime", 0)) * NS_PER_MS or engine.now(), engine.fee_price, Decimal(1))]
+            bars = list(candles(tape, *span))
         else:
-            tape = engine.tape[self.market(params["symbol"]).instrument]
-        bars = candles(tape, length_ms // 1000, int(params.get("startTime", 0)) // 1000)
+            bars = self.bars_of(self.market(params["symbol"]).instrument, *span)
         wanted = page(bars, params, lambda bar: (0, bar.start_s * 1000 * NS_PER_MS))
         starts = ((bar.start_s * 1000, bar) for bar in wanted)
         return [

@@ -1,0 +1,107 @@
+"""Trades seeded months with everyday trouble, and prints their differences from the backtest by cause.
+
+    python -m benchmarks.months [--months 100] [--seed 0] [--workers 2]
+    python -m benchmarks.months --seed 7 --months 1 --show --keep /tmp/months
+
+Exits with 1 if a difference is unexplained. See docs/months.md.
+"""
+
+from __future__ import annotations
+
+import argparse
+import logging
+import sys
+import time
+import traceback
+from collections import Counter
+from collections.abc import Sequence
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import nullcontext
+from functools import partial
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from tests.months.books import CASES
+from tests.months.bugs import BUGS
+from tests.months.checks import Evidence, Finding
+from tests.months.markets import IS_REAL
+from tests.months.run import DAYS, Month
+from tests.months.trouble import Trouble
+from tests.system.bugs import planted
+
+
+class Result(NamedTuple):
+    """What one month has shown."""
+
+    seed: int
+    book: str
+    fills: int
+    troubles: list[Trouble]
+    findings: list[Finding]
+    cpu_s: float
+
+    @property
+    def unexplained(self) -> list[Finding]:
+        """The broken promises."""
+        return [each for each in self.findings if not each.cause]
+
+
+def trade(seed: int, days: int = DAYS, bug: str = "", *, is_calm: bool = False, keep: Path | None = None) -> Result:
+    """Run and check one month. Call this in a process without other threads."""
+    began = time.process_time()
+    logging.getLogger().addHandler(logging.NullHandler())  # every failed request is a warning
+    with TemporaryDirectory() as scratch, planted(bug, BUGS) if bug else nullcontext():
+        (folder := (keep or Path(scratch)).absolute() / str(seed)).mkdir(parents=True)
+        month = Month(seed, folder, days, is_calm=is_calm)
+        try:
+            month.run()
+            findings = Evidence(month).findings()
+        except Exception:  # noqa: BLE001 - the other months go on
+            findings = [Finding(month.machine.now, "", "crash", evidence=traceback.format_exc(-5))]
+    fills = len(month.world.engine.fills)
+    return Result(seed, month.book, fills, sorted(month.troubles), findings, time.process_time() - began)
+
+
+def summarize(results: Sequence[Result]) -> None:
+    """Print a table of what has differed, and one of why."""
+    totals, kinds, causes = (Counter[tuple[str, str]]() for _ in range(3))
+    for each in results:
+        sums = {"months": 1, "troubles": len(each.troubles), "fills": each.fills, "CPU seconds": round(each.cpu_s)}
+        totals.update({(name, each.book): value for name, value in sums.items()})
+        kinds.update((found.what, each.book) for found in each.findings)
+        causes.update((found.cause or "unexplained", each.book) for found in each.findings)
+        causes["unexplained", each.book] += 0
+    for title, counts in (("", totals), ("difference", kinds), ("cause", causes)):
+        print(f"\n{title:32}", *(f"{book:>11}" for book in CASES))
+        for row in sorted({row for row, _ in counts}):
+            print(f"  {row:30}", *(f"{counts[row, book]:11,}" for book in CASES))
+    if not IS_REAL:
+        print("\nPRICES AND HEADLINES ARE INVENTED, because QUORUM_DATA names no real data; see benchmarks/README.md")
+
+
+def main() -> None:
+    """Run the months, and print each as it ends."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--months", type=int, default=100)
+    parser.add_argument("--seed", type=int, default=0, help="of the first month")
+    parser.add_argument("--days", type=int, default=DAYS, choices=range(7, DAYS + 1), metavar=f"7..{DAYS}")
+    parser.add_argument("--workers", type=int, default=1)
+    parser.add_argument("--calm", action="store_true", help="without trouble")
+    parser.add_argument("--bug", choices=BUGS, default="", help="plant a fault")
+    parser.add_argument("--show", action="store_true", help="print every trouble and difference")
+    parser.add_argument("--keep", type=Path, help="a new folder for logs, archives and backtests")
+    options, results = parser.parse_args(), []
+    work = partial(trade, days=options.days, bug=options.bug, is_calm=options.calm, keep=options.keep)
+    with ProcessPoolExecutor(options.workers) as pool:
+        for each in pool.map(work, range(options.seed, options.seed + options.months)):
+            lines = [*each.troubles, *each.findings] if options.show else each.unexplained
+            head = f"seed {each.seed}, {each.book}: {each.fills} fills, {len(each.findings)} differences"
+            print(head, *lines, sep="\n  ", flush=True)
+            results.append(each)
+    summarize(results)
+    sys.exit(any(each.unexplained for each in results))
+
+
+if __name__ == "__main__":
+    main()

@@ -25,7 +25,7 @@ from quorum.agents.common.rejections import NO_LONGER_FITS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.consensus import voting
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import adoption, authors, exits, levels, progress
+from quorum.agents.goals import adoption, authors, exits, following, levels, progress
 from quorum.agents.goals.rolls import end_if_over, roll
 from quorum.agents.ingestion import texts
 from quorum.agents.ingestion.late_bars import are_bars_due, are_fills_due
@@ -71,6 +71,8 @@ def see(desk: Desk, row: Row) -> Sequence[Candle]:
     if market.bars >= holding.wake_bar or not holding.quiet_from <= market.price <= holding.quiet_to:
         desk.touch(holding)
         desk.touch(holding.trading)
+    if holding.trade and holding.name in desk.changed:
+        following.note_price(desk, holding, holding.trade)
     return closed
 
 
@@ -234,6 +236,7 @@ def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
         move_stop(desk, holding)
     else:
         desk.postponed[holding.name] = None
+        following.watch_next_close(holding)
         if desk.now < desk.breakers.catching_up_until:
             desk.wake(desk.breakers.catching_up_until, holding)
     if may_trade or holding.goal.request or desk.constrained(holding, "close") or (trade and trade.ended_by):

@@ -100,6 +100,10 @@ def _timed(terms: str) -> str:
         """.replace("\n        ", "\n")
 
 
+def _trailing_on_ticks(atrs: float) -> tuple[str, dict[str, Any]]:
+    return _timed(""), {"strategy": {"stop_atr": atrs}, "exits": {"trail_atr": atrs, "follow": "ticks"}}
+
+
 KINDS: dict[str, tuple[str, dict[str, Any]]] = {
     "trend": ("return LONG if bar.close > mean else SHORT", {}),
     "mean reversion": ("return LONG if bar.close < mean - width / 2 else FLAT if bar.close > mean else last", {}),
@@ -113,11 +117,11 @@ KINDS: dict[str, tuple[str, dict[str, Any]]] = {
     "trailing stop": (_timed(""), {"strategy": {"stop_atr": 1.5}, "exits": {"trail_atr": 1.0}}),
 }
 """The rule's body and the book's sections for each kind of rule."""
-
-
+TRAILING = {f"trailing on ticks at {atrs:g} ATR": _trailing_on_ticks(atrs) for atrs in (0.5, 1.0, 2.0)}
+"""Stops that move inside bars. Bars can only estimate these."""
 def book_of(name: str, overrun_pct: float | None) -> Book:
     """Return a book that trades one unit without fees."""
-    body, sections = KINDS[name]
+    body, sections = (KINDS | TRAILING)[name]
     head = "from quorum.indicators import atr"
     code = rule_file(f"minute = int(bar.time / 60)\n{body}", "mean=sma(5), width=atr(14)", head)
     venue = {"maker_bps": 0, "taker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": overrun_pct}
@@ -180,6 +184,7 @@ def main() -> None:
     parser.add_argument("--entries", type=int, default=1000, help="least number of entries for each figure")
     parser.add_argument("--overrun", type=float, help="venue.stop_overrun_pct, instead of its default")
     parser.add_argument("--stops", action="store_true", help="measure how far trades overrun stops, in percent")
+    parser.add_argument("--trailing", action="store_true", help="measure the stops that trail inside bars instead")
     arguments = parser.parse_args()
     if not REAL_DATA.is_dir():
         sys.exit(f"{REAL_DATA}: not found; set QUORUM_DATA to the folder that benchmarks/README.md describes")
@@ -188,7 +193,7 @@ def main() -> None:
         return
     means: list[float] = []
     print(f"| rule | {' | '.join(MARKETS)} |\n|---|{'--:|' * len(MARKETS)}")
-    for name in KINDS:
+    for name in TRAILING if arguments.trailing else KINDS:
         row = [bias(name, market, arguments.entries, arguments.overrun) for market in MARKETS]
         cells = (f"{each.mean:+.2f} ± {each.error:.2f} ({pessimistic:+.2f})" for each, pessimistic in row)
         print(f"| {name} | {' | '.join(cells)} |", flush=True)

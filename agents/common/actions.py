@@ -54,10 +54,12 @@ def new_progress(quantity: Decimal, filled: Decimal, split: ActionApplied, *, op
 def restated(order: OrderRequested, filled: Decimal, split: ActionApplied) -> tuple[OrderRequested, Decimal]:
     """Return an order and its filled part in new shares."""
     quantity, filled = new_progress(order.quantity, filled, split, opens=not order.reduce_only)
-    levels = ("limit_price", "trigger_price", "trigger_distance")
-    return replace(
-        order, quantity=quantity, **{name: new_level(getattr(order, name), split) for name in levels}
-    ), filled
+    levels = {x: new_level(getattr(order, x), split) for x in ("limit_price", "trigger_price", "trigger_distance")}
+    trails = tuple(
+        replace(x, distance=new_level(x.distance, split), after_gain=new_level(x.after_gain, split))
+        for x in order.trails
+    )
+    return replace(order, quantity=quantity, trails=trails, **levels), filled
 
 
 def with_levels(vote: ConsensusReached, factor: float) -> ConsensusReached:

@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 
 from quorum.agents.common.money import ZERO, exact, level_on_tick, to_step, to_tick
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import missed
 from quorum.agents.goals.sizer import is_too_small, kept, size_entries, whole_lots
 from quorum.agents.state.trading import Author, Goal, SizedLeg, Statement
 from quorum.schemas.events.targets import Leg, Levels, Target
@@ -72,8 +73,10 @@ def with_levels_of(earlier: Target, target: Target) -> Target:
 
 def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, author: Author = "strategy") -> None:
     """Make a target the goal, and size it on this equity."""
-    target, resting = stated.target, []
-    old = _begin_goal(holding, Goal(target, stated.cause, stated.unit, _side_of(holding, target.legs), author=author))
+    target, resting, side = stated.target, [], _side_of(holding, stated.target.legs)
+    if desk.began_at and side != holding.goal.side and author != "operator":
+        missed.report_unreached(desk, holding, "the signal has ended first")
+    old = _begin_goal(holding, Goal(target, stated.cause, stated.unit, side, author=author))
     holding.goal.timing = stated.timing
     for leg in target.legs:
         if leg.limit or leg.trigger:

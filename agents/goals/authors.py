@@ -15,7 +15,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions, votes
+from quorum.agents.goals import auctions, missed, votes
 from quorum.agents.goals.adoption import adopt, contradiction, with_levels_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.progress import drop_entries
@@ -259,5 +259,6 @@ def expire_weights(desk: Desk) -> None:
     """Drop the increases that are left of the voters' weights."""
     desk.answers.votes_end_at = NEVER
     for holding in desk.listed:
+        missed.report_unreached(desk, holding, "the vote has expired first")
         withdraw_entries(desk, holding)
     desk.touch_all()

@@ -16,8 +16,9 @@ from typing import get_args
 from quorum.agents.common.money import ZERO, exact, plain, to_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import following
 from quorum.agents.goals.adoption import size_trims
-from quorum.agents.goals.levels import tightest, watch_gain
+from quorum.agents.goals.levels import tightest
 from quorum.agents.goals.moves import ANY_PRICE, Add, Close, Move, OpenPosition, Reduce, Tighten
 from quorum.agents.goals.progress import give_up
 from quorum.agents.goals.sizer import kept, size_entries
@@ -47,11 +48,11 @@ def follow(desk: Desk, holding: Holding) -> None:
         return
     managed = trade.managed
     managed.atr = managed.atr or measured_atr(desk, holding)
-    price = trade.side * holding.market.price if holding.market.priced_at >= trade.opened_at else nan
-    for move in _moves(desk, holding, current := describe(desk, holding, trade, managed)):
-        if isinstance(move, Tighten) and price >= float(move.at_or_above) and move.stop > current.stop:
-            _tighten(trade, move)
-            current = current._replace(stop=move.stop)
+    last, best = following.last_price(desk, holding, trade), following.best_price(desk, holding, trade)
+    price, current = nan if last is None else trade.side * last, describe(desk, holding, trade, managed)
+    if best is not None:
+        at_best = current._replace(price=trade.side * exact(best) or managed.first_price)
+        current = current._replace(stop=_follow_with_stop(desk, holding, trade, at_best))
     moves = _moves(desk, holding, current)[::-1]  # the last wins a tie
     reached = [x for x in moves if price >= float(x.at_or_above) or (isinstance(x, Close) and x.due <= desk.now)]
     if closes := [x for x in reached if isinstance(x, Close)]:
@@ -64,6 +65,16 @@ def follow(desk: Desk, holding: Holding) -> None:
         _plan(desk, holding, describe(desk, holding, trade, managed))
 
 
+def _follow_with_stop(desk: Desk, holding: Holding, trade: Trade, at_best: OpenPosition) -> Decimal:
+    """Tighten the stop as far as the best price calls for, and return it, signed."""
+    stop = at_best.stop
+    for move in _moves(desk, holding, at_best):
+        if isinstance(move, Tighten) and float(at_best.price) >= float(move.at_or_above) and move.stop > stop:
+            _tighten(trade, move)
+            stop = move.stop
+    return stop
+
+
 def describe(desk: Desk, holding: Holding, trade: Trade, managed: Managed) -> OpenPosition:
     """Return a position as its exits see it. A reduction that is under way counts as done."""
     side, instrument, fees = trade.side, holding.instrument, desk.book.venue.at(holding.name)
@@ -73,7 +84,7 @@ def describe(desk: Desk, holding: Holding, trade: Trade, managed: Managed) -> Op
         position=managed,
         instrument=instrument.at(desk.now),
         quantity=min(holding.held(side), holding.goal.most),
-        price=side * exact(holding.market.price) or managed.first_price,
+        price=side * exact(following.last_price(desk, holding, trade) or 0.0) or managed.first_price,
         break_even=side * holding.entry_price() * (1 + paid) / (1 - due),
         stop=side * stop if stop else ANY_PRICE,
         settings=desk.book.exits,
@@ -100,7 +111,7 @@ def _plan(desk: Desk, holding: Holding, current: OpenPosition) -> None:
     moves, side = _moves(desk, holding, current), current.position.side
     can_skip = current.position.atr and all(EXITS[setting].plans_ahead for setting in desk.exits)
     level = min((float(move.at_or_above) for move in moves), default=inf) if can_skip else -inf
-    watch_gain(holding, side, side * nextafter(level, -inf))
+    following.watch_gain(desk, holding, side, side * nextafter(level, -inf))
     desk.wake(min((move.due for move in moves if isinstance(move, Close)), default=NEVER), holding)
 
 

@@ -8,13 +8,13 @@ from quorum.agents.common.levels import MIN_DISTANCE, on_side
 from quorum.agents.common.money import ZERO, distance_of, exact, level_on_tick, plain, price_step, to_tick
 from quorum.agents.common.rejections import STOP_WAITS
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals import following
 from quorum.agents.goals.votes import backing
-from quorum.agents.ingestion.bars import FROM_BARS, FROM_SHORTER_BARS
 from quorum.agents.state.trading import SizedLeg, Trade, Trigger
 from quorum.schemas.events.targets import Levels
 
-TICK_TRAIL_STEP = Decimal("0.001")
-"""Least move of a stop that trails ticks, as a share of the price. Following each tick would flood the venue."""
+TICK_TRAIL_STEP = Decimal("0.05")
+"""Least move of a stop that trails ticks, as a share of its distance. Following each tick would flood the venue."""
 _NONE = Levels()
 
 
@@ -133,7 +133,8 @@ def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
         _take_levels(holding, trade, goal.new_levels, holding.instrument.at(desk.now).tick_size)
         goal.new_levels = None
     if trade.trail_pct:
-        _trail(holding, trade, holding.instrument.at(desk.now).tick_size)
+        _trail(desk, holding, trade)
+    trade.best_price = None
     stop = tightest(side, trade.stated_stop, trade.widest_stop)
     for leg in goal.adds:
         if leg.side != side:
@@ -165,29 +166,22 @@ def _take_levels(holding: Holding, trade: Trade, levels: Levels, tick: Decimal |
         trade.stated_stop = level(levels.stop, levels.stop_pct, -trade.side)
     if levels.take_profit is not None or levels.take_profit_pct is not None:
         trade.take_profit = level(levels.take_profit, levels.take_profit_pct, trade.side)
-    if levels.trail_pct is not None:
-        trade.trail_pct = levels.trail_pct
+    if levels.trail_pct is not None and levels.trail_pct != trade.trail_pct:
+        trade.trail_pct, trade.best_price = levels.trail_pct, None
 
 
-def _trail(holding: Holding, trade: Trade, tick: Decimal | None) -> None:
-    """Let the stop follow the last price, and ask for a decision at the price that would move it next."""
-    market, side, price = holding.market, trade.side, exact(holding.market.price)
+def _trail(desk: Desk, holding: Holding, trade: Trade) -> None:
+    """Let the stop follow the best price, and ask for a decision at the price that would move it next."""
+    side, stop, tick = trade.side, trade.widest_stop, holding.instrument.at(desk.now).tick_size
+    best = following.best_price(desk, holding, trade)
+    price = exact(holding.market.price if best is None else best)
     factor, step = 1 - side * exact(trade.trail_pct) / 100, price_step(price, tick)
-    if market.source not in (FROM_BARS, FROM_SHORTER_BARS):
-        step = max(step, abs(price) * TICK_TRAIL_STEP)
-    stop = trade.widest_stop
-    if not stop or (market.priced_at >= trade.opened_at and side * (price * factor - stop) >= step):
+    if following.follows_ticks(desk):
+        step = max(step, abs(price) * exact(trade.trail_pct) / 100 * TICK_TRAIL_STEP)
+    if not stop or (best is not None and side * (price * factor - stop) >= step):
         stop = trade.widest_stop = level_on_tick(price * factor, tick, -side) or step
         trade.widest_kind = "trailing_stop"
-    watch_gain(holding, side, float((stop + side * step / 2) / factor))
-
-
-def watch_gain(holding: Holding, side: int, price: float) -> None:
-    """Ask for a decision once the price has moved beyond this one, in favor of a side."""
-    if side > 0:
-        holding.quiet_to = min(holding.quiet_to, price)
-    else:
-        holding.quiet_from = max(holding.quiet_from, price)
+    following.watch_gain(desk, holding, side, float((stop + side * step / 2) / factor))
 
 
 def point_out_waiting_stop(desk: Desk, holding: Holding, trade: Trade) -> None:

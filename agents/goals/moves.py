@@ -5,7 +5,7 @@ always tighter. The arithmetic needs `money.CONTEXT`.
 
 An exit is a function of the position and of its setting's value. It yields moves, and changes only what it remembers of
 the position. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
-several times at every price of an open position, unless the row says that it `plans_ahead`.
+several times at every close of an open position, unless the row says that it `plans_ahead`.
 
 A move is made when the price is `at_or_above` its level: at once, if the price is there already. To act on a loss,
 move the stop there, or compare `price` and then yield a move at ANY_PRICE.
@@ -39,7 +39,7 @@ class OpenPosition(NamedTuple):
     instrument: Instrument
     quantity: Decimal
     price: Decimal
-    """The last price. Like `break_even`, it is signed: negative for a short."""
+    """The last close, or with `follow: ticks` the last price. Like `break_even`, it is negative for a short."""
     break_even: Decimal
     stop: Decimal
     """ANY_PRICE if it has none."""

@@ -117,6 +117,7 @@ def _restate(desk: Desk, holding: Holding, price: Restate, quantity: Restate) ->
         trade.stop, trade.stated_stop, trade.widest_stop, trade.take_profit = (
             level and price(level) for level in (trade.stop, trade.stated_stop, trade.widest_stop, trade.take_profit)
         )
+        trade.best_price = moved(trade.best_price)
         trade.stops = {entry: price(stop) for entry, stop in trade.stops.items()}
         trade.rolled = trade.rolled and (quantity(trade.rolled[0]), price(trade.rolled[1]))
         if trade.managed:

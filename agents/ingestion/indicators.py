@@ -80,7 +80,7 @@ def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSett
 def learn(desk: Desk, market: Market, bars: Iterable[Candle]) -> None:
     """Build the indicators anew from past bars. The last price does not change, so no order can rest on them."""
     scale(market, 0.0)
-    market.bars, market.variance, market.usual_variance = 0, 0.0, 0.0
+    market.bars, market.closed_at, market.variance, market.usual_variance = 0, 0, 0.0, 0.0
     for bar in bars:
         count_bar(desk, market, bar)
 

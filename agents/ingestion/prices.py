@@ -48,6 +48,7 @@ def record_row(desk: Desk, holding: Holding, row: Row) -> Sequence[Candle]:
         _note_spreads(desk, holding)
     for bar in closed:
         market.closed_until = bar.end
+        market.closed_at = min(occurred_at, bar.end * NS_PER_S)
         count_bar(desk, market, bar)
     return closed
 

@@ -6,7 +6,9 @@ without its stop.
 
 from __future__ import annotations
 
+from quorum.agents.common.money import ZERO
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.following import follows_ticks, trails_of
 from quorum.agents.goals.levels import tightest
 from quorum.agents.orders.reconciliation import is_backing_off
 from quorum.agents.orders.requests import cancel, place_protection
@@ -28,6 +30,8 @@ def reconcile_protection(desk: Desk, holding: Holding) -> None:
         if lot.held and trade:
             stop, profit = tightest(lot.side, trade.stop, trade.stops.get(entry)), trade.take_profit
             lot.stop, lot.take_profit = Trigger(stop) if stop else None, Trigger(profit) if profit else None
+            atr = trade.managed.atr if trade.managed else ZERO
+            lot.trails = trails_of(desk, holding, trade.trail_pct, atr) if follows_ticks(desk) else ()
         if lot.stop or lot.take_profit or resting:
             _keep_at(desk, holding, entry, "stop", lot.stop, resting.pop((entry, "stop"), []))
             _keep_at(desk, holding, entry, "target", lot.take_profit, resting.pop((entry, "target"), []))
@@ -50,9 +54,9 @@ def _keep_at(
     for order in resting:
         if not order.has_filled:
             cancel(desk, holding, order, f"the {role} has moved")
-    if level == (newest and newest.level):
-        return
     trade, lot = holding.trade, holding.orders.lots[entry]
+    if newest and newest.level == level and (role != "stop" or newest.trails == lot.trails):
+        return
     if newest and (newest.has_filled or (trade and trade.ended_by)):
         return
     if newest and level is None:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from quorum.agents.common.money import distance_on_tick, level_on_tick
 from quorum.agents.desk import Desk, Holding
-from quorum.agents.goals import auctions
+from quorum.agents.goals import auctions, following
+from quorum.agents.ingestion.indicators import measured_atr
 from quorum.agents.state.trading import Lot, Missing, Order, Terms, Trigger
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.decisions import TradeApproved
@@ -51,9 +52,12 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
         auctions.point_out_missed_close(desk, holding, request)
     desk.open_entries[request.id] = None
     size = entry.leg.size * float(approval.quantity / entry.leg.quantity)
-    holding.orders.lots[request.id] = Lot(
+    lot = holding.orders.lots[request.id] = Lot(
         entry.terms.side, approval.quantity, size, approval.id, entry.stop, entry.take_profit
     )
+    if following.follows_ticks(desk):
+        levels = holding.goal.levels if entry.leg is holding.goal.now else entry.leg.levels
+        lot.trails = following.trails_of(desk, holding, levels and levels.trail_pct, measured_atr(desk, holding))
     desk.active[holding.name] = None
     if entry.stop:
         place_protection(desk, holding, request.id, "stop", entry.stop)
@@ -125,9 +129,10 @@ def place_protection(
         reduce_only=True,
         replaces=replaces,
         exit_kind=kind,
+        trails=lot.trails if role == "stop" else (),
     )
     holding.orders.protective[request.id] = Order(
-        request.id, Terms(role, -lot.side), lot.ordered, desk.seq, desk.now, entry, level
+        request.id, Terms(role, -lot.side), lot.ordered, desk.seq, desk.now, entry, level, trails=request.trails
     )
 
 

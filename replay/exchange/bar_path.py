@@ -89,6 +89,11 @@ def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:
     )
 
 
+def shorter_way(bar: Moment) -> tuple[Leg, ...]:
+    """Return the likelier of the two ways: by the low first if the bar has risen, and else by the high."""
+    return ways(bar)[bar.values[3] < bar.values[0]]
+
+
 def beyond(bar: Moment, limit: float) -> Leg:
     """Return the worst way on from a limit that arrived inside a bar and that the close is through: to the extreme."""
     _, high, low, last = bar.values[:4]

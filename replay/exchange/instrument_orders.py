@@ -19,7 +19,7 @@ from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, 
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
-from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, ways
+from quorum.replay.exchange.bar_path import Leg, beyond, next_bar, shorter_way, ways
 from quorum.replay.exchange.clearing import Clearing, spent_on
 from quorum.replay.exchange.costs import Deal
 from quorum.replay.exchange.depth import UNKNOWN, is_overdue, offered, outlasts, priority, queue, reaching, take
@@ -37,6 +37,7 @@ from quorum.replay.exchange.matching import (
     would_lose,
 )
 from quorum.replay.exchange.state import RANGE, VOLUME, Lot, Moment, Working
+from quorum.replay.exchange.trailing import depends_on_path, trailed
 from quorum.replay.exchange.watch import UNBOUNDED
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
@@ -179,8 +180,7 @@ class Listing:
         waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
         if moment.kind == BAR and (waiting or self._is_contract):
             waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
-            for leg in self._worse_way(waiting, moment):
-                self._follow(waiting, moment, leg, events)
+            self._pass_inside(waiting, moment, events)
         if moment.kind == BAR and (arriving or self._is_contract):
             arriving = self._close(waiting, arriving, moment, events)
         for order in met if moment.sides else waiting + arriving:
@@ -300,6 +300,28 @@ class Listing:
             events += self._liquidate(waiting, bar, closing, is_last=True)
         return arriving
 
+    def _pass_inside(self, waiting: list[Working], bar: Moment, events: list[Event]) -> None:
+        """Trade between a bar's open and its close. Afterwards, it is up to the book to move the stops that trail."""
+        self._trail(waiting, bar.values[0])
+        is_guess = any(depends_on_path(order, lot, bar) for order, lot in self._trailing(waiting))
+        self.held.guessed_trails += is_guess
+        self._follow_way(waiting, bar, shorter_way(bar) if is_guess else self._worse_way(waiting, bar), events)
+        for order, _ in self._trailing(waiting):
+            self._set_level(order, bar.occurred_at)
+
+    def _follow_way(self, waiting: list[Working], bar: Moment, way: Iterable[Leg], events: list[Event]) -> None:
+        for leg in way:
+            self._trail(waiting, leg.start)
+            self._follow(waiting, bar, leg, events)
+
+    def _trail(self, orders: list[Working], price: float) -> None:
+        for order, lot in self._trailing(orders):
+            order.level = trailed(order, lot, price)
+
+    def _trailing(self, orders: list[Working]) -> list[tuple[Working, Lot]]:
+        """Return the stops that follow ticks, each with the lot that it protects."""
+        return [(x, lot) for x in orders if x.request.trails and (lot := self.held.lots.get(x.request.protects))]
+
     def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Leg]:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
         first, high, low = bar.values[:3]
@@ -324,8 +346,7 @@ class Listing:
         self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
         waiting = [trial.orders[order.request.id] for order in orders]
         events: list[Event] = []
-        for leg in way:
-            self._follow(waiting, bar, leg, events)
+        self._follow_way(waiting, bar, way, events)
         unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
         spent = total(spent_on(each, self._instrument.multiplier) for each in events if type(each) is OrderFilled)
         value = subtract(multiply(trial.quantity, unit), spent)

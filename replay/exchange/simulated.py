@@ -111,6 +111,7 @@ class SimulatedExchange:
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),
             "outsized": sum(each.outsized for each in held.values()),
+            "guessed_trails": sum(each.guessed_trails for each in held.values()),
             "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
             "waits": {name: each.waits for name, each in held.items() if each.waits},
@@ -143,7 +144,8 @@ class SimulatedExchange:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            if not (order.triggered or order.may_take or order.awaits_row or order.ahead is not None):
+            is_moving = order.ahead is not None or order.request.trails
+            if not (order.triggered or order.may_take or order.awaits_row or is_moving):
                 bounds = tightened(bounds, order)
             elif order.active_at < wake_at:
                 wake_at = order.active_at

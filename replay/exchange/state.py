@@ -154,6 +154,8 @@ class Held(Position, kw_only=True):
     """Number of orders that had to wait, by their first `market_rules.Obstacle`. It is replaced, never changed."""
     outsized: int = 0
     """Number of fills of more than a tenth of their bar's volume, if the book has no cap on that."""
+    guessed_trails: int = 0
+    """Number of bars in which the result of a stop that follows ticks rests on the assumed path."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, NamedTuple
+from typing import Annotated, Literal, NamedTuple
 
 from quorum.schemas.book.settings import AverageRanges, Minutes, Section, rows_of, within
 
@@ -37,6 +37,9 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     Gains count from a position's first fill, and the ATR is the one at that fill.
     """
 
+    follow: Literal["closes", "ticks"] = "closes"
+    """The prices that these settings and a rule's `trail_pct` act on. With `closes`, a live book acts exactly as its
+    backtest does. With `ticks`, it acts on every price, and a backtest estimates how stops trail inside bars."""
     trail_atr: Annotated[AverageRanges | None, ExitRow("moves.trail_by_atr", needs_stop=True, plans_ahead=True)] = None
     """Distance at which a trailing stop follows the price, in ATRs."""
     trail_pct: Annotated[Part | None, ExitRow("moves.trail_by_percent", needs_stop=True, plans_ahead=True)] = None

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Literal, get_args
+from typing import Annotated, Literal, get_args
 
 import msgspec
 
@@ -131,7 +131,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Set on an entry or an exit that is meant for the coming opening or closing auction, about 15 minutes before it.
     If the venue has such orders, send one before its cut-off. Otherwise hold it until `place_from` like any other:
     that is the open, or 30 s before the close."""
-    trails: tuple[Trail, ...] = ()
+    trails: Annotated[tuple[Trail, ...], msgspec.Meta(max_length=3)] = ()
     """Set on a stop that follows ticks. Executors ignore it, because the book replaces the stop as prices move. The
     simulated exchange needs it where it has only bars."""
 

@@ -322,6 +322,11 @@ def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
         if counts := {name: own[obstacle] for name, own in facts.get("waits", {}).items() if obstacle in own}:
             where = max(counts, key=counts.__getitem__) + f" and {len(counts) - 1:,} more" * (len(counts) > 1)
             yield f"Orders that had to wait {reason}: {sum(counts.values()):,}, in {where}."
+    if guessed := facts.get("guessed_trails"):
+        yield (
+            f"Bars that were wider than a trailing stop's distance: {guessed:,}. There the result rests on a guess at"
+            " the path inside the bar; in all other bars it does not. Use shorter bars, or `exits.follow: closes`."
+        )
     if outsized := facts.get("outsized"):
         yield (
             f"Fills of more than a tenth of their bar's volume: {outsized:,}. Such orders would move the price; set"

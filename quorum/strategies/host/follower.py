@@ -7,6 +7,7 @@ the journal after a crash leads to the same answers, with the same ids. An answe
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from logging import getLogger
 from typing import Any
 
@@ -181,6 +182,8 @@ class Follower:
         self._published_at.pop(entry.id, None)
         if type(entry) is not TargetsStated or not (is_accepted and desk.book.strategy.is_hosted):
             return
+        if warning := state.statements.take_missed(entry.saw):
+            self._owe(desk, StrategyWarned, text=warning[:MAX_NOTE_CHARS])
         if entry.saw == desk.answers.saw and (differing := state.statements.confirm(entry)):
             self._differ(desk, entry, differing[0])
         elif entry.targets and any(type(each) is TargetsStated for each in state.owed):
@@ -212,7 +215,7 @@ class Follower:
         closed, self._closed = self._closed, []
         try:
             if self.host:
-                self.host.answer(closed, desk.now, self._state.statements.add)
+                self.host.answer(closed, desk.now, partial(self._state.statements.add, desk))
         except Exception as error:  # noqa: BLE001 - whatever the strategy raises
             self._fail(desk, error)
         self._owe_answer(desk)

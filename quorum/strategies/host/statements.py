@@ -10,9 +10,11 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
+from quorum.agents.common.position import sign
 from quorum.agents.desk import Desk
 from quorum.agents.goals.adoption import with_levels_of
 from quorum.agents.goals.authors import without_side
+from quorum.agents.goals.missed import MISSED, would_open
 from quorum.schemas.events.targets import Target, TargetsStated, Unit
 
 MAX_UNCONFIRMED = 10_000
@@ -31,20 +33,34 @@ class Statements(Struct):
     price. Those keep whatever is held, so they cannot replace it."""
     unconfirmed: dict[int, tuple[Target, ...]] = {}
     """The targets of each answer, by the entry that it saw."""
+    missed: dict[str, list[tuple[int, int]]] = {}
+    """By instrument, the entries at the market that were withdrawn while they were unsent. Each has the journal entries
+    after which it was stated and withdrawn."""
     unit: Unit = "fraction"
     tolerance_pct: float | None = None
 
-    def add(self, stated: TargetsStated) -> None:
+    def add(self, desk: Desk, stated: TargetsStated) -> None:
         """Take the targets that have changed."""
         self.unit, self.tolerance_pct = stated.unit, stated.tolerance_pct
         for target in stated.targets:
             name = target.instrument
+            if name in self.unsent and self._hides_entry(desk, self.newest[name][1], target):
+                self.missed.setdefault(name, []).append((self.newest[name][0], stated.saw))
             if _trades_now(target):
                 self.ahead.pop(name, None)
             elif name in self.unsent and _trades_now(self.newest[name][1]):
                 self.ahead[name] = self.newest[name]
             merged = with_levels_of(self.newest[name][1], target) if name in self.unsent else target
             self.newest[name], self.unsent[name] = (stated.saw, merged), stated.saw
+
+    def _hides_entry(self, desk: Desk, unsent: Target, target: Target) -> bool:
+        """Return whether the desk will not hear of an entry, or of the end of the one that it still has to make."""
+        known = desk.holdings[target.instrument].trading.goal.target
+        if _withdraws_entry(desk, unsent, target):
+            return True
+        if known is None or target.instrument in self.missed:
+            return False
+        return _withdraws_entry(desk, known, unsent) and not _withdraws_entry(desk, known, target)
 
     def answer(self, desk: Desk) -> TargetsStated:
         """Return the answer to the desk's last entry."""
@@ -83,6 +99,19 @@ class Statements(Struct):
         self.ahead = {name: each for name, each in self.ahead.items() if each[0] > journaled.saw}
         self.unsent |= {name: journaled.seq for name in differing if name in self.newest}
         return differing
+
+    def take_missed(self, saw: int) -> str:
+        """Return a warning about the entries that the desk has not heard of by its answer to entry `saw`, if any."""
+        counts = {name: sum(withdrawn <= saw for _, withdrawn in own) for name, own in self.missed.items()}
+        self.missed = {name: later for name, own in self.missed.items() if (later := [x for x in own if x[0] > saw])}
+        names = ", ".join(name if count == 1 else f"{name} ({count} times)" for name, count in counts.items() if count)
+        return names and f"{MISSED}, because its signal came and went before the book could act: {names}"
+
+
+def _withdraws_entry(desk: Desk, before: Target, target: Target) -> bool:
+    side = next((sign(leg.size) for leg in before.legs if not (leg.limit or leg.trigger)), 0)
+    has_left = side != 0 and _trades_now(target) and all(leg.size * side <= 0.0 for leg in target.legs)
+    return has_left and would_open(desk, desk.holdings[target.instrument].trading, side)
 
 
 def _trades_now(target: Target) -> bool:

@@ -1,0 +1,80 @@
+"""Chooses the prices that trailing stops and the book's other `exits` follow: closes, or every tick.
+
+A backtest on bars and a live book see the same closes, so by default they make the same moves. A live book also gets
+quotes between them, and these count only with `exits.follow: ticks`.
+"""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from math import inf
+
+from quorum.agents.common.frame import BAR
+from quorum.agents.common.money import exact, plain, to_tick
+from quorum.agents.desk import Desk, Holding
+from quorum.agents.state.trading import Trade
+from quorum.schemas.events.execution import Trail
+
+
+def follows_ticks(desk: Desk) -> bool:
+    """Return whether the prices between two closes count."""
+    return desk.book.exits.follow == "ticks"
+
+
+def last_price(desk: Desk, holding: Holding, trade: Trade) -> float | None:
+    """Return the newest price that counts; None if there has been none since the position opened, or since a split."""
+    market = holding.market
+    price, at = (market.price, market.priced_at) if follows_ticks(desk) else (market.close, market.closed_at)
+    return price if at >= trade.opened_at and at > market.actions.get("split", 0) else None
+
+
+def best_price(desk: Desk, holding: Holding, trade: Trade) -> float | None:
+    """Return the best price that counts since the stop has last followed one; None if there is none."""
+    return _better(trade.side, trade.best_price, last_price(desk, holding, trade))
+
+
+def note_price(desk: Desk, holding: Holding, trade: Trade) -> None:
+    """Remember the best price of the last market event, in case the next decision comes only after a worse one."""
+    trade.best_price, row = best_price(desk, holding, trade), holding.market.row
+    if follows_ticks(desk) and row and row[0] == BAR:
+        _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _, _ = row
+        held_ns = holding.clock.age(trade.opened_at, ended_at)
+        if 10 * held_ns >= 9 * holding.clock.age(ended_at - int(length_ns), ended_at) > 0:  # held from its open
+            trade.best_price = _better(trade.side, trade.best_price, high if trade.side > 0 else low)
+
+
+def _better(side: int, one: float | None, other: float | None) -> float | None:
+    return other if one is None or (other is not None and side * other > side * one) else one
+
+
+def watch_gain(desk: Desk, holding: Holding, side: int, level: float) -> None:
+    """Ask for a decision once a price that counts may have moved beyond a level, in favor of a side."""
+    market = holding.market
+    if not follows_ticks(desk) and side * market.price > side * level:
+        watch_next_close(holding)  # only a tick is beyond it, and so will be many more
+    elif follows_ticks(desk) and market.row and market.row[0] == BAR:
+        holding.quiet_from = inf  # the next bar may pass it and close below
+    elif side > 0:
+        holding.quiet_to = min(holding.quiet_to, level)
+    else:
+        holding.quiet_from = max(holding.quiet_from, level)
+
+
+def watch_next_close(holding: Holding) -> None:
+    """Ask for a decision once the next bar has closed."""
+    holding.wake_bar = min(holding.wake_bar, holding.market.bars + 1)
+
+
+def trails_of(desk: Desk, holding: Holding, rules_pct: float | None, atr: Decimal) -> tuple[Trail, ...]:
+    """Return how a stop follows ticks: by the rule's `trail_pct`, and by the book's `exits` at this ATR."""
+    settings, tick = desk.book.exits, holding.instrument.at(desk.now).tick_size
+    distance, gain = (
+        plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None
+        for atrs in (settings.trail_atr, settings.trail_after_atr)
+    )
+    trails = [Trail(percent=plain(exact(rules_pct)))] if rules_pct else []
+    if distance:
+        trails.append(Trail(distance=distance, after_gain=gain))
+    if settings.trail_pct and (gain or not settings.trail_after_atr):
+        trails.append(Trail(percent=plain(exact(settings.trail_pct)), after_gain=gain))
+    return tuple(trails)

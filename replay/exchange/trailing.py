@@ -1,0 +1,33 @@
+"""Moves a stop that follows ticks along the path of a bar, as the book would have moved it on the bar's ticks.
+
+The path is an assumption: it runs straight between the bar's four prices. If the bar spans less than the stop's
+distance, every path gives the same result.
+"""
+
+from __future__ import annotations
+
+from quorum.replay.exchange.state import Lot, Moment, Working
+
+
+def trailed(order: Working, lot: Lot, price: float) -> float:
+    """Return the level of a lot's stop once the market has been at a price."""
+    side, level = _side(order), order.level
+    for trail in order.request.trails:
+        distance = float(trail.distance or 0) + abs(price) * float(trail.percent or 0) / 100
+        has_begun = not trail.after_gain or side * (price - float(lot.first_price)) >= trail.after_gain
+        if has_begun and side * (price - level) > distance:
+            level = float(f"{price - side * distance:.12g}")  # without the noise of floats, so that a touch counts
+    return level
+
+
+def depends_on_path(order: Working, lot: Lot, bar: Moment) -> bool:
+    """Return whether a bar's best price would have moved a stop to where its worst price reaches it."""
+    side = _side(order)
+    best, worst = bar.values[1:3][::side]
+    level = trailed(order, lot, best)
+    return level != trailed(order, lot, bar.values[0]) and side * worst <= side * level
+
+
+def _side(stop: Working) -> int:
+    """Return the side of the position that a stop protects."""
+    return 1 if stop.request.side == "sell" else -1

@@ -112,7 +112,8 @@ def _adapt_holding(desk: Desk, holding: Holding, old: Book) -> None:
         ends_at = holding.clock.after(vote.observed_at, book.strategy.bias_ttl_min * NS_PER_MIN)
         holding.signal.vote_ends_at = ends_at if desk.now < holding.signal.vote_ends_at else 0
     author = holding.goal.author
-    if (author == "operator" and not book.risk.manual_trades) or (author == "vote" and not desk.has_voters):
+    ends_manual_trades = old.risk.manual_trades and not book.risk.manual_trades
+    if (author == "operator" and ends_manual_trades) or (author == "vote" and not desk.has_voters):
         authors.return_to_strategy(desk, holding)
     if trade and trade.managed:
         trade.managed.memories = {name: each for name, each in trade.managed.memories.items() if name in desk.exits}

@@ -41,7 +41,7 @@ LIMIT_RESTS_S = 3_600
 def request(desk: Desk, event: TradeRequested) -> None:
     """Follow a request, or say why not."""
     holding = desk.holdings.get(event.instrument)
-    if (objection := _objection(desk, holding, event)) or holding is None:
+    if (objection := _forbidden(desk, event) or _objection(desk, holding, event)) or holding is None:
         desk.refuse(f"nothing was traded for {event.operator}: {objection}")
         return
     if event.target == "flat" and (before := desk.predecessors.get(holding.name)):
@@ -49,9 +49,16 @@ def request(desk: Desk, event: TradeRequested) -> None:
     _judge(desk, holding, event, None)
 
 
-def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> str:
-    if not desk.book.risk.manual_trades:
+def _forbidden(desk: Desk, event: TradeRequested) -> str:
+    if desk.book.execution.route:
+        return "manual trades cannot be routed; to close a routed position, kill the book"
+    only_closes = event.target == "flat" and not event.needs_confirmation  # its sender could kill the book anyway
+    if not (only_closes or desk.book.risk.manual_trades):
         return "the book accepts no manual trades; set `risk.manual_trades: true`"
+    return ""
+
+
+def _objection(desk: Desk, holding: Holding | None, event: TradeRequested) -> str:
     if holding is None:
         return not_traded(desk, event.instrument)
     if is_old(event):

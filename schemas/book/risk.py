@@ -117,7 +117,7 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     confirm_within_s: Seconds = 300
     """Time that a person has to confirm a trade, in seconds."""
     manual_trades: bool = False
-    """Accept trades that an operator or an MCP client requests with `TradeRequested`."""
+    """Accept an operator's entries, and all trades that an MCP client requests. An operator can close without it."""
     log_checks: bool = True
     """List the checks that passed in each approval, and all that failed in each rejection. Without it, an entry
     takes less time and space."""

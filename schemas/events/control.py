@@ -55,7 +55,7 @@ class BookResumed(Command, frozen=True, kw_only=True):
 
 
 class TradeRequested(Command, frozen=True, kw_only=True):
-    """Open, reverse or close a position by hand. Needs `risk.manual_trades`.
+    """Open, reverse or close a position by hand. All but an operator's close need `risk.manual_trades`.
 
     The answer is an `AlertRaised` whose `refuses` is this id, or a `TradeProposed` and risk's decisions on it, whose
     `request` is this id. A position cannot be added to or closed in part, so `flat` takes no quantity and no prices.

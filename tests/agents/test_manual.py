@@ -330,3 +330,8 @@ def test_a_request_that_needed_no_confirmation_does_not_grow_into_one() -> None:
     answers = scene.moment(request(2, "long", max_quantity=Decimal(10)), bar(2, 125.0))
     assert orders_in(answers)["entry"].quantity == 8
     assert not all_of(ConfirmationRequested, answers)
+
+
+def test_without_manual_trades_an_operator_may_close_but_a_program_may_not_ask_to() -> None:
+    assert "risk.manual_trades" in refusal(risk_scene(), request(1, "flat", needs_confirmation=True))
+    assert targets(risk_scene().send(request(1, "flat"))) == ["flat"]

@@ -224,9 +224,10 @@ def test_a_close_that_has_not_happened_is_not_called_done(phone: Phone) -> None:
     assert (first[:12], last[:14]) == ("NOT DONE YET", "NOT CLOSED YET")
 
 
-def test_a_refusal_is_passed_on(api: BotApi) -> None:
+def test_a_refusal_is_passed_on(api: BotApi, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.agents.commands.manual_trades._forbidden", lambda *_: "not today")
     with phone_of(api) as phone:
-        assert phone.say("/close btc").endswith("set `risk.manual_trades: true`.")
+        assert phone.say("/close btc").endswith("not today.")
         assert phone.say("/pause other").startswith("no book 'other' is running")
         phone.registry.books += (replace(phone.registry.books[0], name="other"),)
         assert phone.say("/pause").startswith("Nothing was done. Name a book")

@@ -143,7 +143,7 @@ def trade(
 ) -> None:
     """Open, reverse or close a position by hand.
 
-    The book needs `risk.manual_trades: true`, and all its limits apply. The strategy leaves the position alone, and
+    An entry needs `risk.manual_trades: true`, and all limits apply. The strategy leaves the position alone, and
     trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
     waiting for confirmation, not filled. `quorum control decline` takes the request back. See docs/control.md.
 

@@ -8,10 +8,13 @@ from functools import cached_property
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.goals.missed import MISSED
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.events.control import BookChangeRequested, BookResumed
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.targets import StrategyWarned
 from tests.agents.answers import accepted, canceled, filled, wants, wants_weights
 from tests.agents.builders import BTC, ETH, at, backlog, bar, make_input, target_book
 from tests.strategies.rules import rule_book, rule_file
@@ -100,3 +103,20 @@ def test_a_fraction_after_a_weight_adds_nothing() -> None:
     live = Traded(target_book())
     live.trade(bar(1, 100.0), *(replace(x, bar_end=at(1)) for x in (wants_weights(1, {BTC: 0.1}), wants(1.1, "long"))))
     assert live.held() == (100, [])
+
+
+@pytest.mark.parametrize(
+    ("answers", "is_behind", "alerts"),
+    [("FLAT, LONG, FLAT", True, 1), ("FLAT, LONG, FLAT", False, 0), ("FLAT, FLAT, LONG", True, 0)],
+)
+def test_an_entry_that_a_backlog_has_swallowed_raises_one_alert(answers: str, is_behind: bool, alerts: int) -> None:
+    live = Traded(rule_book(rule_file(f"return [{answers}, None][int(bar.close) - 100]")))
+    live.trade(bar(1, 100.0), *[backlog(1.5, 3)] * is_behind, bar(2, 101.0), bar(3, 102.0), bar(4, 103.0))
+    assert sum(isinstance(each, StrategyWarned) and MISSED in each.text for each in live.journal) == alerts
+
+
+def test_an_entry_that_the_venue_has_not_filled_when_its_signal_ends_raises_an_alert() -> None:
+    live = LiveBook(rule_book(rule_file("return LONG if bar.close == 100 else FLAT")))
+    [order] = [each for each in live.send(bar(1, 100.0)) if isinstance(each, OrderRequested)]
+    events = live.send(accepted(order), bar(2, 101.0)) + live.send(canceled(order))
+    assert [MISSED in each.text for each in events if isinstance(each, AlertRaised)] == [True]

@@ -15,6 +15,7 @@ from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar, Reading
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.documents import PassagesRetrieved
+from quorum.schemas.events.execution import OrderRequested, Trail
 from quorum.schemas.events.lessons import LessonProposed, Sample
 from quorum.schemas.events.operations import BookValue, JournalProcessed, PositionValue
 from quorum.schemas.events.parts import (
@@ -43,6 +44,7 @@ from tests.schemas.samples import full
 
 PARTS: dict[type[Record], tuple[type[Record], str, int | None]] = {
     Vote: (ConsensusFailed, "votes", 1),
+    Trail: (OrderRequested, "trails", 0),
     Clamp: (TradeApproved, "clamps", 0),
     Checked: (TradeApproved, "checks", 0),
     Route: (TradeApproved, "routes", 0),

@@ -225,10 +225,10 @@ def test_confirmation_counts_the_whole_position_and_lapses_with_it(orders: list[
     assert sent(position.command(TradeConfirmed, confirmation=asked.id)) == orders
 
 
-def test_after_a_backlog_the_exits_act_once_on_the_newest_price() -> None:
+def test_after_a_backlog_profits_are_taken_at_the_newest_close_and_the_stop_follows_the_best() -> None:
     position = Position(TRAIL | PARTS)
     position.send(backlog(4, 7))
-    assert [*map(position.trade_at, (101, 110, 102))] == [[], [], ["partial take profit 25", "trailing stop 92"]]
+    assert [*map(position.trade_at, (101, 110, 102))] == [[], [], ["partial take profit 25", "trailing stop 100"]]
 
 
 def test_a_halted_book_manages_its_position_but_adds_nothing() -> None:

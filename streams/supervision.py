@@ -16,7 +16,7 @@ from typing import Self
 
 from quorum.runtime.crashes import note_crash
 from quorum.runtime.garbage_collection import tune_collector
-from quorum.schemas.errors import QuorumError, UnprotectedError
+from quorum.schemas.errors import OutageError, QuorumError, UnprotectedError
 from quorum.streams.monitoring.health import Health
 
 Turns = Generator[float, None, None]
@@ -150,6 +150,7 @@ def restart_on_failure(
         except UnprotectedError:  # the result of a shutdown, which decides the exit code
             raise
         except only as error:
+            report = health.waiting if isinstance(error, OutageError) else health.restarting
             if reason := explain(name, error):
                 log.warning("restarting after a failure", extra={"part": name, "error": reason})
             else:
@@ -158,4 +159,4 @@ def restart_on_failure(
         else:
             return
         on_failure(reason)
-        stopping.wait(health.restarting(name, reason))
+        stopping.wait(report(name, reason))

@@ -88,7 +88,7 @@ def outage_during(check: Callable[[], None]) -> str:
 def await_venue(check: Callable[[], None], health: Health, stopping: threading.Event) -> bool:
     """Repeat a check until the venue answers. Return False if `stopping` was set first. Raises VenueError."""
     while reason := outage_during(check):
-        if stopping.wait(health.restarting(PART, reason)):
+        if stopping.wait(health.waiting(PART, reason)):
             return False
     health.gone(PART)
     return True

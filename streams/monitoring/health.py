@@ -20,7 +20,7 @@ FIRST_PAUSE_S = 0.5
 LONGEST_PAUSE_S = 15.0
 LONGEST_STREAK = 16
 """Maximum number of restarts in a row that are counted. By then the pause has reached its maximum."""
-State = Literal["starting", "running", "restarting"]
+State = Literal["starting", "running", "restarting", "waiting"]
 _BEGAN = time.time() - time.monotonic()
 
 
@@ -38,9 +38,9 @@ class PartStatus(msgspec.Struct, frozen=True):
     """Start of this state, Unix time in s."""
     restarts: int = 0
     troubled_since: float = 0.0
-    """Time of the first restart since the part last worked, Unix time in s; 0 if it works."""
+    """Time of the first restart since the part last worked, Unix time in s; 0 if it works or waits."""
     streak: int = 0
-    """Number of restarts since then."""
+    """Number of restarts since it last worked."""
 
     def works(self, now: float) -> bool:
         """Return whether the part has run long enough to count as working."""
@@ -85,7 +85,17 @@ class Health:
         Return the seconds to wait before the restart. They double each time, and are short again once the part has
         worked. `asked_s` and `draw` are those of `backoff_s`.
         """
-        self._set(part, "restarting", error, restarts=1)
+        return self._failed(part, "restarting", error, asked_s, draw)
+
+    def waiting(self, part: str, error: str, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
+        """Like `restarting`, for a failure of a venue or a source of data.
+
+        A new process would fare no better, so the worker is not ready, but stays healthy however long it lasts.
+        """
+        return self._failed(part, "waiting", error, asked_s, draw)
+
+    def _failed(self, part: str, state: State, error: str, asked_s: float, draw: float) -> float:
+        self._set(part, state, error, restarts=1)
         metrics.RESTARTS.labels(part).inc()
         return backoff_s(self._parts[part].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=asked_s, draw=draw)
 
@@ -118,7 +128,9 @@ class Health:
             before = self._parts.get(part) or PartStatus(state)
             works = before.works(now)
             troubled_since, streak = (0.0, 0) if works else (before.troubled_since, before.streak)
-            if restarts and not troubled_since:
+            if state == "waiting":
+                troubled_since = 0.0
+            elif restarts and not troubled_since:
                 troubled_since = now
             self._parts[part] = PartStatus(
                 state, detail, now, before.restarts + restarts, troubled_since, min(streak + restarts, LONGEST_STREAK)

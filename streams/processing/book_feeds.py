@@ -144,7 +144,7 @@ class BookFeeds(Part):
     def _pause_s(self) -> float:
         """Report this part's health, and return the seconds until a missing history is requested again."""
         if error := max(self._outages.values(), key=lambda each: each.retry_after_s, default=None):
-            return self._health.restarting(PART, str(error), asked_s=error.retry_after_s)
+            return self._health.waiting(PART, str(error), asked_s=error.retry_after_s)
         self._health.running(PART)
         return 0.0
 

@@ -229,7 +229,7 @@ class FeedHost(Part):
         """Return how long to wait: longer each time, randomized, and never less than the source asks for."""
         self._meter.failed()
         asked_s = getattr(error, "retry_after_s", 0.0)
-        return self._health.restarting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
+        return self._health.waiting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
 
     def _silence(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""

@@ -22,6 +22,7 @@ from quorum.streams.executor.live_executor import await_venue, outage_during, re
 from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.feed_history import check_feeds
 from quorum.streams.processing import book_feeds
+from quorum.streams.supervision import restart_on_failure, why_failed
 from quorum.testkit.venue.server import Dialect, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from tests.agents.builders import bar, make_book
@@ -74,12 +75,20 @@ def test_a_denied_feed_is_no_outage(exchange: str, status: int) -> None:
 
 
 def test_a_worker_repeats_its_check_until_the_venue_answers() -> None:
-    health, stopping, down = Mock(restarting=lambda *_: 0), threading.Event(), OutageError("503")
+    health, stopping, down = Mock(waiting=lambda *_: 0), threading.Event(), OutageError("503")
     assert await_venue(Mock(side_effect=[down, down, None]), health, stopping)
     with pytest.raises(VenueError, match="can withdraw"):
         await_venue(Mock(side_effect=[down, VenueError("can withdraw")]), health, stopping)
     stopping.set()
     assert not await_venue(Mock(side_effect=down), health, stopping)
+
+
+@pytest.mark.parametrize(("error", "is_healthy"), [(OutageError("503"), True), (OSError("no files"), False)])
+def test_a_long_outage_fails_only_readiness(error: Exception, is_healthy: bool) -> None:
+    pauses: list[float] = []
+    health, stopping = Health("w", lambda: 1 + sum(pauses)), Mock(wait=pauses.append, is_set=lambda: sum(pauses) > 600)
+    restart_on_failure(why_failed, health, "venue", Mock(side_effect=error), stopping)
+    assert (health.healthz()[0], health.readyz()[0], pauses[-1]) == (is_healthy, False, 15)
 
 
 def test_a_missing_history_holds_back_no_feed_that_has_run_before(monkeypatch: pytest.MonkeyPatch) -> None:

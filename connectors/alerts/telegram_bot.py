@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import os
 import re
 import ssl
 import time
@@ -20,6 +19,7 @@ from telegram.request import HTTPXRequest
 
 from quorum.connectors.alerts.message import Message
 from quorum.connectors.alerts.transports import ATTEMPT_S, TIMEOUT_S, DeliveryError, url_in
+from quorum.connectors.environment import VARIABLES
 from quorum.connectors.keys import secret_in
 from quorum.connectors.proxy import proxy_for, proxy_hint
 from quorum.schemas.base import NS_PER_S
@@ -67,7 +67,7 @@ class TelegramBot:
         self._variable, self._token = variable, secret_in(variable)
         if not re.fullmatch(r"\d+:[\w-]+", self._token, re.ASCII):
             raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/phone.md")
-        self._api = url_in(API_ENV).rstrip("/") if os.environ.get(API_ENV) else "https://api.telegram.org"
+        self._api = url_in(API_ENV).rstrip("/") if VARIABLES.get(API_ENV) else "https://api.telegram.org"
         self._tls, self._proxy = ssl.create_default_context(), proxy_for(self._api)
         self._offset = self._drained_at = 0
         for name in ("telegram", "httpx", "httpcore"):

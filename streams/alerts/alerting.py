@@ -27,7 +27,7 @@ from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
 from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
 from quorum.streams.alerts.delivery import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.alerts.events import report
-from quorum.streams.alerts.fills import fill_notices
+from quorum.streams.alerts.fills import TOLD, fill_notices
 from quorum.streams.alerts.outbox import Outbox, notice_of
 from quorum.streams.alerts.summaries import add_summaries
 from quorum.streams.event_log import EventLog
@@ -126,7 +126,7 @@ class Alerting(Part):
     def _on_event(self, event: Event, outbox: Outbox, *, is_new: bool) -> None:
         """Note an event, and report it if it `is_new`: on a topic of `SCANNED`, and beyond what was scanned."""
         self._conditions.on_event(event)
-        if is_new and isinstance(event, PositionChanged) and event.reason is None:
+        if is_new and isinstance(event, PositionChanged) and event.reason in TOLD:
             self._fills.setdefault(event.book, []).append(event)
         elif is_new:
             report(event, outbox, time.time_ns())
@@ -195,7 +195,10 @@ class Sentinel(Part):
             start_couriers(self._dispatch, outbox, threads)
             while True:
                 self.reason = self._check()
-                text = f"{socket.gethostname()} cannot use {self._where}, so nothing is decided: {self.reason}"
+                text = (
+                    f"{socket.gethostname()} cannot use {self._where}, so nothing is decided and no command works:"
+                    f" {self.reason}. Stops that rest at a venue still work; to close a position, do it there"
+                )
                 incidents.update([Problem("log", self._kind, "critical", text)] if self.reason else [], time.time_ns())
                 outbox.commit(time.time_ns())
                 yield PROBE_S

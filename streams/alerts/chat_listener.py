@@ -34,10 +34,14 @@ REPLY_WITHIN_S = 300
 WARN_EVERY_S = 60
 TOO_OLD = (
     f"Nothing was done: this may be over {MAX_DELAY_S} s old. If you still mean it, send or press it again. "
-    "If that does not help, correct the server's clock."
+    "The bot may have been down. If a new message gets this reply too, correct the server's clock."
 )
 NOT_ORIGINAL = "Nothing was done: a forwarded, edited or scheduled message is no command. Write it again."
 REPEATED = "This has arrived before, and is not followed again. /status shows whether it took effect."
+NOT_RECORDED = (
+    "NOT DONE: no command works while the log cannot be written: {}. Stops that rest at a venue still work. "
+    "To close a position now, do it at the venue. After the repair, check /status and send this again."
+)
 log = getLogger("quorum.telegram")
 
 
@@ -57,7 +61,7 @@ class ChatListener(Part):
         """Why the last poll failed; empty if it succeeded."""
 
     def turns(self) -> Turns:
-        """Listen, also through Telegram's outages. Raises if a request cannot be recorded."""
+        """Listen, also through Telegram's outages and while the log cannot be written."""
         failures = 0
         while True:
             try:
@@ -106,7 +110,7 @@ class ChatListener(Part):
         if not (request.press or (first.startswith("/") and addressee in ("", self._username))):
             if request.chat == request.user:  # in a group, people also talk to each other
                 yield Reply("Nothing was done. /help lists the commands.")
-        elif objection := self._objection(request):
+        elif objection := self._objection(request, verb):
             yield Reply(objection)
         else:
             commands = self._commands
@@ -115,13 +119,18 @@ class ChatListener(Part):
             except self._errors as error:
                 yield Reply(str(error))
 
-    def _objection(self, request: Request) -> str:
+    def _objection(self, request: Request, verb: str) -> str:
         """Return why a user's request is not followed. Otherwise record it, and return an empty string."""
         now, text = time.time_ns(), f"{self._operators[request.user]} sent {request.text!a}"
         if not request.is_original:
             return NOT_ORIGINAL
-        if not self._outbox.claim(notice_of(f"telegram/{request.id}", "other", "info", text, at=now)):
-            return REPEATED
+        try:
+            if not self._outbox.claim(notice_of(f"telegram/{request.id}", "other", "info", text, at=now)):
+                return REPEATED
+        except self._errors as error:
+            log.warning("a Telegram message cannot be recorded", extra={"error": str(error)})
+            if request.press or verb != "status":  # which only reads
+                return NOT_RECORDED.format(error)
         return TOO_OLD if abs(now - request.sent_at) > MAX_DELAY_S * NS_PER_S else ""
 
     def _send_replies(self) -> None:

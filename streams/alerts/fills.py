@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from logging import getLogger
 
+from msgspec.structs import replace
+
 from quorum.display import formats
 from quorum.reports.explain.evidence import Reason
 from quorum.schemas.base import E, venue_of
@@ -17,15 +19,17 @@ from quorum.schemas.topics import FILLS, PAPER_FILLS, TOPIC_OF
 from quorum.streams.alerts.outbox import notice_of
 from quorum.streams.event_log import EventLog
 
+TOLD = (None, "fee", "dust")
+"""Reasons of the bookings that are told: a fill, its fee if that is paid in the coin, and an unsellable remainder."""
 log = getLogger("quorum.alerts")
 
 
 def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]) -> Iterator[NoticeQueued]:
-    """Yield a notice for each of one book's bookings of a fill. `book` is None if its settings are unknown.
+    """Yield a notice for each fill among one book's `TOLD` bookings. `book` is None if its settings are unknown.
 
     Each topic is read once for all of them. What cannot be found there is named as missing.
     """
-    name, causes = changes[0].book, {each.cause for each in changes}
+    name, causes = changes[0].book, {each.cause for each in changes if each.reason is None}
 
     def find(kind: type[E], ids: Iterable[str], topic: str = "") -> dict[str, E]:
         return _find(event_log, topic or TOPIC_OF[kind], name, kind, set(ids))
@@ -36,7 +40,7 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
     approvals = find(TradeApproved, (each.approval for each in orders.values()))
     proposals = find(TradeProposed, (each.proposal for each in approvals.values()))
     trail = {**orders, **approvals, **proposals}
-    for change in changes:
+    for change in _netted(changes):
         fill, why = fills.get(change.cause), Reason.of(change.order, lambda _, id: trail.get(id)).why()
         if change.order.startswith(EXTERNAL) and not forced_by(change.order):
             why = "someone else has traded at the venue"
@@ -44,6 +48,17 @@ def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[Posit
         money = "Paper" if change.cause in on_paper else _money_at(book, venue_of(change.instrument))
         text = f"{money}: {_trade(change, fill)}. {_result(change, book)}. Why: {why or 'the strategy gave no reason'}"
         yield notice_of(change.id, "fill", "info", text, at=(fill or change).occurred_at, book=name, cause=change.cause)
+
+
+def _netted(changes: Sequence[PositionChanged]) -> list[PositionChanged]:
+    """Count a fee in the coin, or dust, as part of the fill just before it. One that is booked later stays apart."""
+    netted: list[PositionChanged] = []
+    for each in changes:
+        if each.reason and netted and (last := netted[-1]).order == each.order:
+            netted[-1] = replace(last, quantity=each.quantity, realised_pnl=last.realised_pnl + each.realised_pnl)
+        else:
+            netted.append(each)
+    return netted
 
 
 def _find(event_log: EventLog, topic: str, book: str, kind: type[E], ids: set[str]) -> dict[str, E]:
@@ -66,14 +81,19 @@ def _money_at(book: Book | None, venue: str) -> str:
 
 
 def _trade(change: PositionChanged, fill: OrderFilled | None) -> str:
+    if change.reason == "fee":
+        return f"the last fill's fee was taken from the position in {change.instrument}"
+    if change.reason == "dust":
+        return f"wrote off the rest of {change.instrument}, which is too small to sell"
     if fill is None:
         return f"traded {change.instrument}, but the fill is not in the log"
     verb = "bought" if fill.side == "buy" else "sold"
-    rest = f", {fill.leaves_quantity:,f} still to fill" if fill.leaves_quantity else ""
+    rest = f", {fill.leaves_quantity:,f} still to fill" if fill.leaves_quantity and change.quantity else ""
     return f"{verb} {fill.quantity:,f} {change.instrument} at {fill.price:,f}{rest}"
 
 
 def _result(change: PositionChanged, book: Book | None) -> str:
     position = f"{'long' if change.quantity > 0 else 'short'} {abs(change.quantity):,f}" if change.quantity else "flat"
     realised = f", realized {formats.signed(change.realised_pnl)}" if change.realised_pnl else ""
-    return f"Now {position}{realised}, fee {formats.number(change.fee)}{f' {book.currency}' if book else ''}"
+    fee = "" if change.reason else f", fee {formats.number(change.fee)}"
+    return f"Now {position}{realised}{fee}{f' {book.currency}' if book and (realised or fee) else ''}"

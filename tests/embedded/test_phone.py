@@ -15,6 +15,7 @@ from decimal import Decimal
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest.mock import patch as patched
 
 import msgspec
 import pytest
@@ -25,8 +26,10 @@ from quorum.connectors.alerts.message import fitted, message_of
 from quorum.connectors.alerts.routes import TELEGRAM_ENV, Routes, SummaryTime, load_routes
 from quorum.connectors.alerts.telegram_bot import API_ENV, TelegramBot
 from quorum.connectors.alerts.transports import DeliveryError
+from quorum.connectors.environment import keys_restored, withhold_keys
 from quorum.display.formats import moment, parse_iso
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.errors import LogError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, Command, TradeRequested
 from quorum.schemas.events.execution import OrderFilled
@@ -34,7 +37,7 @@ from quorum.schemas.events.notices import DeliveryChanged
 from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.alerts import chat_commands
-from quorum.streams.alerts.chat_listener import NOT_ORIGINAL, REPEATED, TOO_OLD, ChatListener
+from quorum.streams.alerts.chat_listener import NOT_ORIGINAL, NOT_RECORDED, REPEATED, TOO_OLD, ChatListener
 from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.alerts.fills import fill_notices
 from quorum.streams.alerts.outbox import notice_of
@@ -190,7 +193,7 @@ def test_a_kill_needs_a_prompt_answer_from_the_user_who_was_asked(phone: Phone, 
     asked = question()
     assert phone.press(asked, "Kill").endswith("all orders and positions are closed.")
     assert phone.press(asked, "Kill").startswith("Nothing was done")
-    assert (phone.commands, phone.rig.position) == ([("KillSwitchPulled", "ann")], 0)
+    assert (phone.commands, phone.rig.position) == ([("KillSwitchPulled", "ann")], Decimal(0))
 
 
 def test_a_trade_is_confirmed_once_and_not_by_a_press_from_an_outage(api: BotApi) -> None:
@@ -198,7 +201,7 @@ def test_a_trade_is_confirmed_once_and_not_by_a_press_from_an_outage(api: BotApi
         assert f"{BTC}, notional" in phone.say("/confirm")
         api.press(asked := api.sent[-1], "Confirm")
         phone.rig.trade(61)
-        assert (phone.replies(), phone.rig.position) == ([TOO_OLD], 0)
+        assert (phone.replies(), phone.rig.position) == ([TOO_OLD], Decimal(0))
         assert "risk approved an order to buy" in phone.press(asked, "Confirm")
         assert phone.press(asked, "Decline").startswith("Nothing was done")
         assert (phone.commands, phone.say("/confirm")) == ([("TradeConfirmed", "ann")], "No trade is waiting.")
@@ -214,7 +217,7 @@ def test_a_closed_position_stays_closed_while_the_strategy_repeats_itself(phone:
     assert reply.endswith(f"holds no {BTC}.")
     phone.rig.trade(30)
     (request,) = phone.rig.entries(TradeRequested)
-    assert (phone.rig.position, request.operator, request.reason) == (0, "ann", f"sent by Telegram user {ANN}")
+    assert (phone.rig.position, request.operator, request.reason) == (Decimal(0), "ann", f"sent by Telegram user {ANN}")
     phone.rig.audit(tmp_path / "run")
 
 
@@ -222,6 +225,14 @@ def test_a_close_that_has_not_happened_is_not_called_done(phone: Phone) -> None:
     phone.price = None
     first, *_, last = phone.say("/close btc").splitlines()
     assert (first[:12], last[:14]) == ("NOT DONE YET", "NOT CLOSED YET")
+
+
+def test_on_a_full_disk_the_bot_shows_the_status_and_says_that_it_cannot_act(phone: Phone) -> None:
+    with patched.object(phone.rig.log.store, "append", side_effect=LogError("disk is full")):
+        assert ", on paper\nequity " in phone.say("/status")
+        assert phone.say("/close btc") == NOT_RECORDED.format("disk is full")
+    assert (phone.replies(), phone.commands) == ([], [])
+    assert phone.say("/pause").startswith("Done.")
 
 
 def test_a_refusal_is_passed_on(api: BotApi, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -271,6 +282,12 @@ def test_calls_go_through_the_proxy(api: BotApi, monkeypatch: pytest.MonkeyPatch
     assert api.tunnels == ["api.telegram.org:443"]
 
 
+def test_the_bot_keeps_its_server_while_keys_are_withheld_from_a_rule(api: BotApi) -> None:
+    with keys_restored():
+        withhold_keys()
+        assert TelegramBot(TELEGRAM_ENV)._api == api.url
+
+
 def test_a_quoted_text_offers_no_command_to_tap(api: BotApi) -> None:
     open_channels(ROUTES)["phone"](message_of(notice_of("", "other", "info", "tap /resume for BTC/USD", at=1), 1))
     assert "tap \u2215resume for BTC/USD" in api.sent[0]["text"]
@@ -314,6 +331,18 @@ def test_a_fill_at_a_venue_says_whose_money_it_was(testnet: bool, money: str) ->
         (notice,) = fill_notices(rig.log, book, [replace(change, cause=fill.id)])
     assert notice.text.startswith(f"{money}: sold 2 X@sim at ")
     assert notice.text.endswith("Why: liquidation")
+
+
+@pytest.mark.parametrize(("reason", "left", "position"), [("fee", "1.998", "long 1.998"), ("dust", "0", "flat")])
+def test_the_last_message_has_the_position_after_coin_fees_and_dust(reason: str, left: str, position: str) -> None:
+    with running() as rig:
+        fill = replace(sparse(OrderFilled), leaves_quantity=Decimal(1))
+        rig.log.store.append([(FILLS, fill)], rig.now)
+        filled = replace(sparse(PositionChanged), book=rig.log.book, cause=fill.id, quantity=Decimal(2))
+        adjusted = replace(filled, id="later", cause="adjustment", reason=reason, quantity=Decimal(left))
+        (together,), (apart,) = (fill_notices(rig.log, None, each) for each in ([filled, adjusted], [adjusted]))
+    assert [f". Now {position}" in each.text for each in (together, apart)] == [True, True]
+    assert ("still to fill" in together.text, "the fill is not" in apart.text) == (reason == "fee", False)
 
 
 def test_each_day_has_one_summary_of_its_own_profit(phone: Phone) -> None:

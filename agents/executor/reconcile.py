@@ -48,9 +48,10 @@ KEEP_STOP = (
     " market is open: run `quorum control kill`, only then cancel the stop at the venue, and close there what remains."
 )
 LOST_FILLS = (
-    "Topic `fills` has lost records, or another cluster runs this book. Leave a stop at the venue while its position is"
-    " open: the executor can neither protect nor close what its log lacks. Run `quorum control kill`, then cancel the"
-    " book's orders at the venue and at once close there what it has opened (docs/runbook/lost-topic.md)."
+    "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
+    " Leave a stop at the venue while its position is open: the executor can neither protect nor close what its log"
+    " lacks. Run `quorum control kill`, then cancel the book's orders at the venue and at once close there what it has"
+    " opened (docs/runbook/lost-topic.md)."
 )
 
 

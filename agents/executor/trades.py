@@ -252,10 +252,10 @@ def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting
     if sealed(state.book, client_id) == client_id:
         taken = min(trade.quantity, inst.closable(trade.side))
         text = f"trade {trade.id} ({trade.side} {plain(trade.quantity)}) is the book's, but its order is not in the log"
-        advice = "The executor does not protect what it opened: close that at the venue, and cancel any stop of it."
+        advice = "The book's equity lacks it. If it has left a position, close that at the venue and cancel its stop."
         if taken == trade.quantity:
             advice = "It has reduced the position. Check at the venue that whatever remains has a stop."
-        report(state, Difference("trades", trade.instrument, text, advice))
+        report(state, Difference("trades", trade.instrument, f"{text}, as after a restore from a backup", advice))
     else:
         taken = _taken(inst, trade)
     rest = _change(inst, trade)

@@ -52,6 +52,7 @@ def money_of(accounts: Iterable[Account | _Account]) -> Money:
 class _Instrument(msgspec.Struct):
     id: str
     tick_size: Decimal | None = None
+    lot_size: Decimal = Decimal(0)
 
 
 class _Account(msgspec.Struct):
@@ -130,6 +131,7 @@ class BookView(msgspec.Struct, kw_only=True):
     instruments: tuple[str, ...] = ()
     ticks: dict[str, Decimal | None] = {}
     """Tick sizes by instrument."""
+    lot_sizes: dict[str, Decimal] = {}
     currency: str = ""
     money: Money = "unknown"
     accounts: tuple[str, ...] = ()
@@ -160,6 +162,7 @@ class BookView(msgspec.Struct, kw_only=True):
             self.money, self.currency = money_of(settings.accounts.values()), settings.currency
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
+            self.lot_sizes = {each.id: each.lot_size for each in settings.instruments}
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS
             self.mark_every_ns = settings.mark_every_min * NS_PER_MIN
             if settings.cash is not None:

@@ -90,7 +90,10 @@ def rule_effects(desk: Desk, after: Book) -> Iterator[str]:
         if new.strategy is None or (before.strategy.is_hosted and old is None):
             yield "  the new rule takes over open positions; they keep their stops and targets"
         elif old and old.definition.name == new.strategy.definition.name:
-            yield "  the new rule continues from the position that the old one wanted; stops and targets stay"
+            yield (
+                "  the new rule continues from the position that the old one wanted; its next answer may move stops"
+                " and targets, and one that the price has passed closes the position at once"
+            )
         else:
             yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
     warm = set(old.inputs.graph.keys if old and before.features.bar_s == after.features.bar_s else ())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Literal
@@ -13,13 +13,15 @@ import msgspec
 from quorum.agents.common.money import ZERO, plain, total
 from quorum.reports.state import BookState, State, WorkingOrder
 from quorum.schemas.base import NS_PER_S, venue_of
-from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.decisions import HALTING, BreakerTripped
 from quorum.schemas.events.operations import BookValue
 from quorum.streams.ops.book_view import MONEY_WORDS, BookView, Money
 from quorum.streams.ops.overview import Overview, Watcher
 
 OUT_OF_ORDER: frozenset[State] = frozenset({"stopped", "no worker", "behind", "no venue"})
 NAMED_STALE = 3
+MAX_DUST = Decimal("0.01")
+"""A fee in the coin leaves less than a lot, which no stop can cover. Below this share, the stop counts as whole."""
 StopKept = Literal["none", "unknown", "simulated", "venue", "partly", "executor", "unconfirmed", "own"]
 _STOP_WORDS: dict[StopKept, str] = {
     "none": "no stop",
@@ -60,7 +62,7 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
     is_alarming: bool
     """Whether something is broken, so that a person should look."""
     reason: str
-    """What is broken, or until when the market is closed; otherwise empty."""
+    """What is broken, what has halted the book, or until when the market is closed; otherwise empty."""
     money: Money
     """`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: your own executor."""
     venues: tuple[str, ...]
@@ -121,12 +123,14 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
     priced_at = value.priced_at if value else 0
     needed = None if state in ("killed", "retired") else value  # such a book needs no prices
     stale = needed.stale if needed else ()
+    trips = logged.breakers if logged else view.projection.breakers.values()
+    remarks = filter(None, [_about_halt(trips) if state == "halted" else "", _about_prices(needed)])
     return BookStatus(
         book=view.book,
         now=now,
         state=state,
         is_alarming=state in OUT_OF_ORDER or bool(stale),
-        reason=_about_workers(view, state, now) if state in OUT_OF_ORDER else _about_prices(needed),
+        reason=_about_workers(view, state, now) if state in OUT_OF_ORDER else "; ".join(remarks),
         money=view.money,
         venues=view.accounts,
         currency=view.currency,
@@ -189,7 +193,9 @@ def _stop_kept(view: BookView, stops: Sequence[WorkingOrder], quantity: Decimal,
         return "executor"
     if view.is_down or any(view.venue_problems(now, bans=False)):
         return "unconfirmed"
-    return "venue" if resting >= quantity.copy_abs() else "partly"
+    bare = quantity.copy_abs() - resting
+    dust = min(view.lot_sizes.get(stops[0].order.instrument, ZERO), resting * MAX_DUST)
+    return "venue" if bare <= ZERO or bare < dust else "partly"
 
 
 def joined(watchers: Sequence[Watcher]) -> Overview:
@@ -249,6 +255,12 @@ def _about_workers(view: BookView, state: State, now: int) -> str:
             return f"the desk is {age_text(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
         case _:
             return "; ".join(view.venue_problems(now)) + asked
+
+
+def _about_halt(trips: Iterable[BreakerTripped]) -> str:
+    halting = [each for each in trips if each.action in HALTING]
+    end = "ends by itself" if all(each.until for each in halting) else "waits for an operator: read its alert first"
+    return f"the halt by {', '.join(sorted({each.rule for each in halting}))} {end}"
 
 
 def _about_prices(value: BookValue | None) -> str:

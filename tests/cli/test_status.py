@@ -286,6 +286,8 @@ def test_a_rejection_is_shown_for_an_hour() -> None:
     ("kind", "status", "resting", "problem", "words"),
     [
         ("ccxt", "open", "0.25", "", "at the venue"),
+        ("ccxt", "open", "0.24999", "", "at the venue"),
+        ("ccxt", "open", "0.249", "", "partly at the venue"),
         ("ccxt", "open", "0.1", "", "partly at the venue"),
         ("ccxt", "refused", "0.25", "", "NOT at the venue"),
         ("ccxt", "open", "0.25", "blocked", "unconfirmed"),
@@ -294,8 +296,9 @@ def test_a_rejection_is_shown_for_an_hour() -> None:
 )
 def test_says_whether_a_stop_rests_at_the_venue(kind: str, status: str, resting: str, problem: str, words: str) -> None:
     overview, venue = busy(), BTC.partition("@")[2]
+    settings = {"accounts": {venue: {"kind": kind}}, "instruments": [{"id": BTC, "lot_size": "0.001"}]}
     for each in (
-        event(BookChanged, 1, settings=json.dumps({"accounts": {venue: {"kind": kind}}})),
+        event(BookChanged, 1, settings=json.dumps(settings)),
         event(OrderRequested, 19, id="stop", instrument=BTC, role="stop", order_type="stop"),
         event(PlacementStarted, 19, id="placed", order="stop", quantity=Decimal(resting)),
         event(PlacementChanged, 19, placement="placed", status=status, order=""),

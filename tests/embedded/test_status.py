@@ -24,10 +24,10 @@ from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.cluster import ABSENT
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.monitoring.book_status import StatusBoard
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import REGISTRY
 from quorum.streams.ops.status import BookStatus, status_of
+from quorum.streams.ops.status_board import StatusBoard
 from tests.agents.builders import BTC, ETH, make_book
 from tests.cli.commands import quorum
 from tests.embedded.rig import BOOK, Rig, running
@@ -95,6 +95,13 @@ def test_a_book_runs_only_while_it_has_current_prices() -> None:
         assert (paused.state, paused.is_alarming, paused.stale) == ("paused", True, (BTC,))
         rig.tick()
         assert not status(rig).is_alarming
+
+
+def test_a_halted_book_names_its_breaker() -> None:
+    with running(replace(MANUAL, breakers=replace(MANUAL.breakers, flash_move_pct=5.0))) as rig:
+        rig.trade(20)
+        rig.trade(3, 930.0)
+        assert status(rig).lines()[1] == "the halt by flash_move ends by itself"
 
 
 def test_an_instrument_without_prices_is_named() -> None:

@@ -105,8 +105,8 @@ class Engine:
         """The bars of the present moment, which the strategy has yet to see."""
         self._due = 0
         """No row that is observed before this time has to wait for another event."""
-        self._watched: dict[int, tuple[int, float, float]] = {}
-        """By instrument: the time, and the prices below and above, from which a row may affect an order."""
+        self._watched: dict[int, tuple[int, int, float, float]] = {}
+        """By instrument: the times for ticks and bars, and the prices below and above, from which a row may matter."""
         self._horizon = self._ends_at = NEVER
         self._market_rank = MARKET_RANK
         """That of the rows being replayed. A replay of a live session follows its journal's order."""
@@ -167,8 +167,8 @@ class Engine:
         desk, runs = self.desk, BarRuns(self.desk, frame, lo, hi)
         while lo < hi and not self.stop:
             self._catch_up(frame.observed_at.item(lo))
-            wake_at, below, above = self._watched.get(0) or self._watch(0)
-            until = min(self._due, desk.due, wake_at) if rule.inputs.are_in_step and not self.stop else 0
+            _, bars_at, below, above = self._watched.get(0) or self._watch(0)
+            until = min(self._due, desk.due, bars_at) if rule.inputs.are_in_step and not self.stop else 0
             count, target = rule.run_ahead(runs.quiet_from(lo, until, below, above))
             if not count:
                 self._run_rows(frame, lo, lo := lo + 1)
@@ -222,9 +222,9 @@ class Engine:
             if self.stop:
                 hi = i
                 break
-            wake_at, below, above = watched.get(k) or self._watch(k)
+            ticks_at, bars_at, below, above = watched.get(k) or self._watch(k)
             low, high = (values[2], values[1]) if kind == BAR else (values[0], values[kind == QUOTE])
-            if occurred_at - (kind == BAR) >= wake_at or low <= below or high >= above:
+            if (occurred_at > bars_at if kind == BAR else occurred_at >= ticks_at) or low <= below or high >= above:
                 exchange.absorb(frame, lo, i)
                 lo = i + 1
                 self._push(exchange.on_row(frame, i))
@@ -272,9 +272,10 @@ class Engine:
             self._ahead.append(later)
         return self._ahead
 
-    def _watch(self, k: int) -> tuple[int, float, float]:
+    def _watch(self, k: int) -> tuple[int, int, float, float]:
         buy_below, sell_below, buy_above, sell_above = self.exchange.watch.bounds[k].tolist()
-        self._watched[k] = self.exchange.watch.wake_at.item(k), max(buy_below, sell_below), min(buy_above, sell_above)
+        wake_at, trails_at = self.exchange.watch.wake_at.item(k), self.exchange.watch.trails_at.item(k)
+        self._watched[k] = wake_at, min(wake_at, trails_at), max(buy_below, sell_below), min(buy_above, sell_above)
         return self._watched[k]
 
     def _answer(self, now: int) -> None:

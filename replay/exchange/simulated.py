@@ -64,7 +64,8 @@ class SimulatedExchange:
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
         self._carry, self._cross = Carry(self._clearing), CrossMargin(self._clearing, self._listings)
         self._with_orders: set[int] = set()
-        self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
+        never = np.full(count, NEVER, np.int64)
+        self.watch = Watch(never, np.full((count, 4), UNBOUNDED), never.copy())
         """Times and prices from which a row may affect a working order."""
         self._dues: list[tuple[int, int]] = []
         """Heap of the listings' `due` and index. An outdated entry is dropped when it comes to the top."""
@@ -139,18 +140,19 @@ class SimulatedExchange:
             wake_at = 0 if due > expires_at + 1 else expires_at
         if needs_row := listing.held.taken or listing.held.withdrawn:
             wake_at = 0
+        trails_at = NEVER
         for order in orders.values():
             if order.ends_at < due and not order.awaits_row:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            is_moving = order.ahead is not None or order.request.trails
-            if not (order.triggered or order.may_take or order.awaits_row or is_moving):
+            trails_at = min(trails_at, order.active_at) if order.request.trails else trails_at
+            if not (order.triggered or order.may_take or order.awaits_row or order.ahead is not None):
                 bounds = tightened(bounds, order)
             elif order.active_at < wake_at:
                 wake_at = order.active_at
         (self._with_orders.add if orders or needs_row else self._with_orders.discard)(index)
-        self.watch.wake_at[index] = wake_at
+        self.watch.wake_at[index], self.watch.trails_at[index] = wake_at, trails_at
         if bounds != listing.bounds:
             listing.bounds = self.watch.bounds[index] = bounds
         if due != listing.due:

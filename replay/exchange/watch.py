@@ -32,6 +32,8 @@ class Watch(NamedTuple):
     """int64[instruments]: time from which every row matters to the venue; NEVER if there is none."""
     bounds: Floats
     """float64[instruments, 4]: see Bounds; infinite if no price matters."""
+    trails_at: Ints
+    """int64[instruments]: time from which every bar matters, because a stop trails inside it; else NEVER."""
 
 
 def first_touch(watch: Watch, frame: Frame, lo: int, hi: int) -> int:
@@ -49,6 +51,7 @@ def first_touch(watch: Watch, frame: Frame, lo: int, hi: int) -> int:
         touches |= (ask <= buy_below) | (first <= sell_below) | (ask >= buy_above) | (first >= sell_above)
         if is_bar.any():  # so far, only its open was compared
             low, high = third, second
+            touches |= is_bar & (frame.occurred_at[rows] > watch.trails_at.take(k))
             touches |= is_bar & ((low <= buy_below) | (low <= sell_below) | (high >= buy_above) | (high >= sell_above))
         if touches[row := int(touches.argmax())]:
             return lo + row

@@ -49,10 +49,12 @@ def ticks(seed: int, instruments: tuple[str, ...]) -> Frame:
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.nightly) for n in range(1, 10))])
 @pytest.mark.parametrize("breaker", BREAKERS)
-def test_skipping_equals_taking_each_tick(breaker: str, seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    book = daily_book(
-        "AB", {"shortable": True}, features={"bar_s": 60}, breakers=BREAKERS[breaker] | {"cooldown_min": 2}
-    )
+@pytest.mark.parametrize("follow", ["closes", "ticks"])
+def test_skipping_equals_taking_each_tick(
+    follow: str, breaker: str, seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    breakers = BREAKERS[breaker] | {"cooldown_min": 2}
+    book = daily_book("AB", {"shortable": True}, features={"bar_s": 60}, breakers=breakers, exits={"follow": follow})
     frame, counts = ticks(seed, tuple(each.id for each in book.instruments)), []
 
     def counted(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
@@ -60,6 +62,7 @@ def test_skipping_equals_taking_each_tick(breaker: str, seed: int, monkeypatch: 
         return lo + counts[-1]
 
     monkeypatch.setattr(engine, "skip", counted)
+    monkeypatch.setattr(engine, "ROWS_AT_ONCE", 64)  # keep trying to skip, also while stops move often
     skipping = replayed(book, by_volume, frame)
     monkeypatch.setattr(engine, "FEWEST_SKIPPED", TICKS + 1)
     plain = replayed(book, by_volume, frame)
@@ -71,10 +74,11 @@ def test_skipping_equals_taking_each_tick(breaker: str, seed: int, monkeypatch: 
     assert seed or breaker in {"none", *(each.rule for each in plain.of(BreakerTripped))}
 
 
-def test_deciding_on_every_tick_changes_no_fill(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("follow", ["closes", "ticks"])
+def test_deciding_on_every_tick_changes_no_fill(follow: str, monkeypatch: pytest.MonkeyPatch) -> None:
     exits = {"break_even_atr": 0.5, "take_profits": [{"at_atr": 1, "close_pct": 50}], "add_every_atr": 0.3}
     features, strategy = {"bar_s": 20, "atr": 2}, {"stop_atr": 3}
-    book = daily_book("AB", {"shortable": True}, features=features, strategy=strategy, exits=exits)
+    book = daily_book("AB", {"shortable": True}, features=features, strategy=strategy, exits=exits | {"follow": follow})
     frame = ticks(0, tuple(each.id for each in book.instruments)).cut(0, 2_000)
     usual = replayed(book, by_volume, frame).fills()
 

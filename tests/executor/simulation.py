@@ -122,6 +122,7 @@ class Session:
         execution = {} if style == "market" else {"style": style, "steps": 3, "interval_s": 4}
         book: dict[str, Any] = {
             "strategy": strategy,
+            "exits": {"follow": "ticks"},
             "execution": execution | ({"then": "cross"} if style == "limit" else {}),
         }
         if exits:

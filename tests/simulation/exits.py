@@ -20,7 +20,9 @@ def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
         old, entry = checker.orders[event.replaces], checker.orders[event.protects]
         level = old.trigger(entry, next(each for each in checker.book.instruments if each.id == event.key))
         new = (event.trigger_price or level) * entry.sign
-        if event.role == "stop" and new <= level * entry.sign and (entry.widest is None or new < entry.widest):
+        is_looser = new < level * entry.sign
+        is_the_same = new == level * entry.sign and event.trails == old.request.trails
+        if event.role == "stop" and (is_looser or is_the_same) and (entry.widest is None or new < entry.widest):
             yield f"a stop moved from {level} to {event.trigger_price}"
         if old.fills or old.end or old.request.protects != event.protects:
             yield "a stop replaces one that has traded, has ended or is another entry's"

@@ -478,9 +478,10 @@ def styled_scenario_of(seed: int) -> Scenario:
 
 
 def random_exits(random: Random, minutes: int = 1) -> ExitSettings:
-    """Return settings that manage positions in several ways at once. `minutes` is the length of a bar."""
+    """Return settings that manage positions on ticks, in several ways at once. `minutes` is the length of a bar."""
     gains = sorted(random.sample((0.1, 0.2, 0.3, 0.45), random.choice((0, 0, 1, 3))))
     return ExitSettings(
+        follow="ticks",
         trail_atr=_maybe(random, 0.6, 0.2, 0.5, 2.0),
         trail_pct=_maybe(random, 0.3, 0.3, 5.0),
         break_even_atr=_maybe(random, 0.5, 0.1, 1.0),
@@ -503,6 +504,8 @@ def with_exits(scenario: Scenario) -> Scenario:
     seed, book = scenario.seed, scenario.book
     exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
     strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or 3.0)
+    if seed % 11 in (2, 5, 8, 9):
+        exits = replace(exits, follow="closes")
     if seed % 7 in (3, 4):
         exits, strategy = replace(exits, min_resize_pct=10.0, add_every_atr=None), replace(strategy, rule=RESIZING)
     return scenario._replace(book=replace(book, exits=exits, strategy=strategy))

@@ -60,7 +60,8 @@ def random_rule(random: Random, bar_s: int, pct: float) -> Code:
 
 def with_rule(book: Book, random: Random, pct: float) -> Book:
     code = random_rule(random, book.features.bar_s, pct)
-    return replace(book, strategy=replace(book.strategy, rule=code), exits=replace(book.exits, add_every_atr=None))
+    exits = replace(book.exits, add_every_atr=None, follow=random.choice(("ticks", "closes")))
+    return replace(book, strategy=replace(book.strategy, rule=code), exits=exits)
 
 
 def with_ladders(scenario: Scenario) -> Scenario:

@@ -21,6 +21,7 @@ pytestmark = pytest.mark.slow
 SEEDS = (*range(40), 285, 321, 322)
 VALUES: dict[str, Any] = {"take_profits": (TakeProfit(at_atr=0.5, close_pct=30), TakeProfit(at_atr=1, close_pct=30))}
 """Settings at which an exit acts often, where that is not 1."""
+FOLLOWING = pytest.mark.parametrize("follow", ["closes", "ticks"])
 
 
 @cache
@@ -52,20 +53,22 @@ def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) 
     assert with_restarts(came_of(seed), every=17) == came_of(seed).events
 
 
+@FOLLOWING
 @pytest.mark.parametrize("setting", EXITS)
-def test_each_exit_of_the_table_keeps_the_invariants_and_survives_restarts(setting: str) -> None:
-    runs = with_only(**{setting: VALUES.get(setting, 1)})
-    changed = [each for each, plain in zip(runs, with_only(), strict=True) if orders_of([each]) != orders_of([plain])]
+def test_each_exit_of_the_table_keeps_the_invariants_and_survives_restarts(setting: str, follow: str) -> None:
+    runs, without = with_only(follow=follow, **{setting: VALUES.get(setting, 1)}), with_only(follow=follow)
+    changed = [each for each, plain in zip(runs, without, strict=True) if orders_of([each]) != orders_of([plain])]
     assert changed, "the exit never acted; add a better setting to VALUES"
     assert [violations(scenario.book, events) for scenario, events in changed] == [[]] * len(changed)
     assert with_restarts(changed[0], every=17) == changed[0].events
 
 
+@FOLLOWING
 @pytest.mark.parametrize("setting", [setting for setting, row in EXITS.items() if row.plans_ahead])
 def test_an_exit_that_plans_ahead_trades_as_if_it_saw_every_price(
-    setting: str, monkeypatch: pytest.MonkeyPatch
+    setting: str, follow: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    on = {setting: VALUES.get(setting, 1)}
+    on = {"follow": follow, setting: VALUES.get(setting, 1)}
     skipping = orders_of(with_only(**on))
     monkeypatch.setitem(EXITS, setting, EXITS[setting]._replace(plans_ahead=False))
     stepping = orders_of(with_only.__wrapped__(**on))

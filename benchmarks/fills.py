@@ -119,6 +119,8 @@ KINDS: dict[str, tuple[str, dict[str, Any]]] = {
 """The rule's body and the book's sections for each kind of rule."""
 TRAILING = {f"trailing on ticks at {atrs:g} ATR": _trailing_on_ticks(atrs) for atrs in (0.5, 1.0, 2.0)}
 """Stops that move inside bars. Bars can only estimate these."""
+
+
 def book_of(name: str, overrun_pct: float | None) -> Book:
     """Return a book that trades one unit without fees."""
     body, sections = (KINDS | TRAILING)[name]

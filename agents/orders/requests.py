@@ -57,7 +57,8 @@ def place_entry(desk: Desk, holding: Holding, entry: Missing, approval: TradeApp
     )
     if following.follows_ticks(desk):
         levels = holding.goal.levels if entry.leg is holding.goal.now else entry.leg.levels
-        lot.trails = following.trails_of(desk, holding, levels and levels.trail_pct, measured_atr(desk, holding))
+        trail_pct = levels.trail_pct if levels else None
+        lot.trails = following.trails_of(desk, holding, trail_pct, measured_atr(desk, holding))
     desk.active[holding.name] = None
     if entry.stop:
         place_protection(desk, holding, request.id, "stop", entry.stop)

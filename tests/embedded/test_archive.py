@@ -115,10 +115,10 @@ def test_duckdb_reads_the_exact_events(rig: Rig) -> None:
     before = [row for row in in_sqlite(rig.log.store) if row[1] not in store._KEYED]
     archive(rig)
     files = f"'{rig.log.where}/lake/*/*.parquet'"
-    found = duckdb.sql(f'FROM {files} SELECT "offset", topic, written_at, encode(event) ORDER BY 1').fetchall()
+    found = duckdb.execute(f'FROM {files} SELECT "offset", topic, written_at, encode(event) ORDER BY 1').fetchall()
     assert found == before[: len(found)]
     assert len(found) > len(before) / 2
-    first = duckdb.sql(f"FROM {files} SELECT event ->> 'side' WHERE type = 'OrderRequested' ORDER BY \"offset\"")
+    first = duckdb.execute(f"FROM {files} SELECT event ->> 'side' WHERE type = 'OrderRequested' ORDER BY \"offset\"")
     assert first.fetchall()[0] == (rig.events(OrderRequested)[0].side,)
 
 

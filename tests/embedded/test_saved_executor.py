@@ -40,7 +40,7 @@ def test_every_restart_of_a_troubled_session(seed: int, tmp_path: Path, monkeypa
         with patch.object(store, "event", wraps=store.event) as read:
             state = DriverLog(store, int, "x").replayed(blank(*start))
         assert described(state) == described(replayed(blank(*start), world.topics.read(), {}))
-        assert read.call_count == sum(map(len, new))
+        assert read.call_count == len(new[0]) + len(new[1])
         stored[:] = len(world.orders), len(world.fills)
 
     restart, stored = World.restart, [0, 0]

@@ -158,7 +158,11 @@ def test_a_reversal_is_two_orders(world: Stocks) -> None:
     for weight in 0.405, -0.405:
         world.weigh(A=weight)
         world.trade()
-    assert [(fill.side, fill.quantity) for fill in world.engine.fills] == [("buy", 40), ("sell", 40), ("sell", 40)]
+    assert [(fill.side, fill.quantity) for fill in world.engine.fills] == [
+        ("buy", Decimal(40)),
+        ("sell", Decimal(40)),
+        ("sell", Decimal(40)),
+    ]
     world.check_at_rest()
 
 
@@ -183,7 +187,9 @@ def test_an_add_beside_a_stop_is_dropped_and_the_stop_stays(world: Stocks) -> No
     for weight in 0.205, 0.405:
         world.weigh(None, Levels(stop_pct=10), A=weight)
         world.trade()
-    assert [(each.left, each.placement.trigger_price) for each in world.engine.open_orders()] == [(20, 90)]
+    assert [(each.left, each.placement.trigger_price) for each in world.engine.open_orders()] == [
+        (Decimal(20), Decimal(90))
+    ]
     assert "wash trade" in world.alerts()[0]
     world.check_at_rest()
 

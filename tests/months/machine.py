@@ -15,13 +15,15 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from math import inf
-from typing import Any
+from typing import Any, TypeVarTuple
 from unittest.mock import patch
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from quorum.schemas.base import NS_PER_S
 from tests.system.seams import functions_of
+
+Arguments = TypeVarTuple("Arguments")
 
 MAX_SWITCHES = 100_000
 """Switches between threads within one instant that count as a busy loop."""
@@ -197,7 +199,7 @@ class _Loop(asyncio.BaseEventLoop):
         if timeout_s != 0:
             self._machine.block(timeout_s or inf)
 
-    def run_in_executor(self, executor: Any, func: Any, *args: Any) -> Any:
+    def run_in_executor(self, executor: Any, func: Callable[[*Arguments], Any], *args: *Arguments) -> Any:
         future = self.create_future()
         future.set_result(func(*args))
         return future

@@ -170,7 +170,7 @@ def _hours(file: str, hours: int, year: int) -> list[Bar]:
 @cache
 def _days(name: str) -> list[Bar]:
     if not IS_REAL:
-        dates = np.busday_offset("2014-04-21", np.arange(90), holidays=["2014-05-26", "2014-07-04"]).tolist()
+        dates = np.busday_offset("2014-04-21", np.arange(90), "forward", holidays=["2014-05-26", "2014-07-04"]).tolist()
         walk = zip(dates, _walk(name), strict=False)
         return [_day(day, [x / (7 if name == STOCKS[0] and day >= SPLITS[0] else 1) for x in own]) for day, own in walk]
     ticker = name.partition("@")[0].lower()

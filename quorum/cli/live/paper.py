@@ -72,7 +72,7 @@ def paper(
     from quorum.cli.live.paper_dashboard import Terminal
     from quorum.storage.book.files import trust_books
     from quorum.streams.hosting.embedded import EmbeddedProcess, capped_by_file
-    from quorum.streams.monitoring.book_status import StatusBoard
+    from quorum.streams.ops.status_board import StatusBoard
     from quorum.streams.supervision import tune_interpreter
 
     tune_interpreter()

@@ -69,7 +69,7 @@ def test_a_split_during_a_downtime_is_followed(
     account.run(feed_delay_s, 5)
     account.tell_action(day, "split", new / old)
     account.run(90, 5)
-    assert (account.booked(), account.engine.position(account.key), account.stops()) == (shares, shares, stops)
+    assert (account.booked(), account.engine.position(account.key), account.stops()) == (D(shares), D(shares), stops)
     was_unexplained = bool(feed_delay_s and shares)
     assert ["may be a split" in each.text for each in account.written(DifferenceFound)] == [True] * was_unexplained
 
@@ -83,4 +83,4 @@ def test_a_dividend_that_is_paid_weeks_and_a_restart_later_is_no_deposit(account
     account.sleep_until(day + timedelta(30), 5)
     account.restart()
     account.run(70, 10)
-    assert (account.engine.cash - cash, account.written(DifferenceFound)) == (200, [])
+    assert (account.engine.cash - cash, account.written(DifferenceFound)) == (D(200), [])

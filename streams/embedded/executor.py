@@ -71,7 +71,7 @@ class DriverLog:
 
     def replayed(self, start: State) -> State:
         """Continue the saved replay if it began alike, and save it again. The driver's own state is never saved."""
-        saved: tuple[State, State, list[str], dict[str, int]] | None = self._cache.load()
+        saved: tuple[State, State, list[tuple[type[Event], str]], dict[str, int]] | None = self._cache.load()
         if not saved or saved[0] != start:
             saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
         self._start, state, known, self._cursor.after = saved

@@ -12,6 +12,7 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event, Record
 from quorum.schemas.fields import (
+    FEW,
     MIN_SIZE,
     Amount,
     DecimalChange,
@@ -131,7 +132,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Set on an entry or an exit that is meant for the coming opening or closing auction, about 15 minutes before it.
     If the venue has such orders, send one before its cut-off. Otherwise hold it until `place_from` like any other:
     that is the open, or 30 s before the close."""
-    trails: Annotated[tuple[Trail, ...], msgspec.Meta(max_length=3)] = ()
+    trails: Annotated[tuple[Trail, ...], FEW] = ()
     """Set on a stop that follows ticks. Executors ignore it, because the book replaces the stop as prices move. The
     simulated exchange needs it where it has only bars."""
 

@@ -192,7 +192,6 @@ def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> Non
     if isinstance(item, Target):  # the most must fit into one record
         item = Target(instrument=item.instrument, legs=())
     limits = {
-        "OrderRequested.trails": 3,
         "QuoteTicked.depth": 396,
         "HistoryGiven.bars": 5_000,
         "QuestionAsked.prompt": 5_000,

@@ -174,6 +174,8 @@ def _command(state: State, task: Task) -> m.Command:
         return _place(state, what)
     if isinstance(what, Placed):
         return _amend(state, what, task.instead) if task.instead and _may_amend(state, what) else _cancel(state, what)
+    if isinstance(what, m.Cancel):
+        reconcile.record_cancel(state, what)
     for placement in what.placements if isinstance(what, m.Place) else ():
         state.instruments[placement.instrument].live[placement.id].is_repeated = True
     return what
@@ -231,7 +233,8 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
         return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
     if share_count.must_wait(state, inst):
         return share_count.tasks(state, inst)
-    tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    tasks = [Task(Rank.CANCEL, cancel) for cancel in reconcile.cancels_for_kill(state, inst)]
+    tasks += [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
     tasks += auctions.cancels(state, inst)
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:

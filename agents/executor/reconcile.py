@@ -18,7 +18,15 @@ from quorum.agents.common.money import UNLIMITED, ZERO, floor_to_step, plain, to
 from quorum.agents.executor import inventory, share_count
 from quorum.agents.executor.log import margined_cost, report, signal, write
 from quorum.agents.executor.markets import trouble
-from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
+from quorum.agents.executor.messages import (
+    Cancel,
+    Command,
+    ReadFunding,
+    ReadHoldings,
+    ReadOrders,
+    ReadTrades,
+    instrument_of,
+)
 from quorum.agents.executor.protection import covers, lacks_stop
 from quorum.agents.executor.reports import is_edited
 from quorum.agents.executor.state import (
@@ -38,7 +46,7 @@ from quorum.agents.executor.state import (
 )
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, derived_id
 from quorum.schemas.events.placements import AccountReconciled, OtherHoldingChanged
-from quorum.schemas.venue import Holdings
+from quorum.schemas.venue import Holdings, OrderReport, Placement
 
 PAYABLE_NS = 90 * NS_PER_DAY
 """Time from an ex-date within which the cash is expected."""
@@ -46,6 +54,10 @@ KEEP_STOP = (
     "Leave the position's stop at the venue, or set one if it has none: the executor cannot replace it. Check that no"
     " other cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its"
     " market is open: run `quorum control kill`, only then cancel the stop at the venue, and close there what remains."
+)
+CANCEL_IT = (
+    "The log was restored from a backup, or a copy of this book runs elsewhere. End any copy, then cancel the order at"
+    " the venue: the executor places the stop that its log has. Or close the position with `quorum control kill`."
 )
 LOST_FILLS = (
     "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
@@ -238,14 +250,55 @@ def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
     for order in inst.forgotten or ():
         if any(stop.is_unlogged(order.id) for stop in waiting):
             continue
-        text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
-        advice = "Cancel it at the venue, and check that no other cluster runs this book."
+        advice = CANCEL_IT
         held = inst.held if order.side == "sell" else -inst.held  # what a forgotten entry opened passes for the owner's
         if inst.closable(order.side) - replaceable >= inst.market.lot_size:
             advice = KEEP_STOP
         elif held - replaceable >= inst.market.lot_size:
             advice = LOST_FILLS
-        yield Difference("order", inst.market.instrument, text, advice)
+        yield _not_in_log(order, advice)
+
+
+def _not_in_log(order: OrderReport, advice: str) -> Difference:
+    text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
+    return Difference("order", order.instrument, text, advice)
+
+
+def cancels_for_kill(state: State, inst: InstrumentState) -> Iterator[Cancel]:
+    """Yield the cancel of a forgotten order that keeps a kill from closing the position. Stops go last.
+
+    Two rounds must have found that the log's stops could replace all such orders, and the market must be open.
+    """
+    if not inst.forgotten or inst.market.status != "trading" or inst.blocker or not (inst.is_steady or inst.is_guarded):
+        return
+    is_killed = any(cover.order.request.observed_at <= state.killed_at for cover in covers(inst))
+    is_open = not inst.calendar or inst.calendar.opens_at(state.now) <= state.now
+    may_go = all(inst.closable(each.side) and _not_in_log(each, CANCEL_IT) in state.lasting for each in inst.forgotten)
+    if is_killed and is_open and may_go and not state.is_stopping:
+        order = min(inst.forgotten, key=lambda each: bool(each.trigger_price))
+        placement = Placement(
+            id=order.id,
+            instrument=order.instrument,
+            side=order.side,
+            order_type="stop" if order.trigger_price else "limit",
+            quantity=order.quantity,
+            trigger_price=order.trigger_price,
+            send_by=state.now,
+        )
+        yield Cancel(placement, order.venue_order)
+
+
+def record_cancel(state: State, cancel: Cancel) -> None:
+    """Report the cancel of a forgotten order first, so that an executor that has been replaced cannot send it.
+
+    It is repeated if two more rounds find the order.
+    """
+    inst = state.instruments[cancel.placement.instrument]
+    order = next(each for each in inst.forgotten or () if each.venue_order == cancel.venue_order)
+    del state.differences[_not_in_log(order, CANCEL_IT)]
+    inst.orders_at, state.reconcile_at = 0, min(state.reconcile_at, state.now + WATCH_NS)
+    text = f"the kill cancels order {order.venue_order}, which the log lacks"
+    report(state, Difference("order", order.instrument, text, "Check that the position closes.", halts=False))
 
 
 def _awaited_since(placed: Placed) -> int:

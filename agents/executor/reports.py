@@ -52,7 +52,8 @@ def on_placed(state: State, placements: Sequence[Placement], result: list[OrderR
 def on_asked(state: State, command: Cancel | Amend) -> None:
     """Time the next cancel. It is sent unless a lookup shows the end or the new terms, whatever the answer was."""
     inst, name = state.instruments[command.placement.instrument], command.placement.id
-    placed = inst.live.get(name) or inst.past[name]
+    if (placed := inst.known(name)) is None:  # a forgotten order: the list of open ones shows its end
+        return
     placed.cancels += isinstance(command, Cancel)
     again_at = state.now if 0 < state.times_put_off(Cancel, name) < URGENT_TRIES else state.again_at(placed.changed_at)
     placed.cancel_at = max(again_at, state.pause.until) + NS_PER_S

@@ -103,6 +103,60 @@ def test_the_stop_of_a_forgotten_position_is_to_be_left_and_no_old_order_returns
     assert (case.held(), len(case.engine.orders)) == (Decimal(0), placed + 1)
 
 
+def restored(kind: str, coins: int = 0) -> Case:
+    """Return a position whose stop has moved from 90 to 95 in the lost part of the log."""
+    case = Case(kind, coins, other_holdings={BTC: Decimal(coins)}).able(amends_stops=False).long()
+    case.run(5)
+    backup = len(case.orders), len(case.fills)
+    case.exit("moved", role="stop", order_type="stop", trigger_price=Decimal(95), protects="entry", replaces="stop")
+    case.cancel("stop")
+    forget(case, *backup)
+    case.run(15)
+    assert (2, 95) in case.stops()
+    return case
+
+
+def kill(case: Case) -> None:
+    assert case.driver
+    case.driver.submit(Kill(case.engine.clock()))
+
+
+@pytest.mark.parametrize("kind", ["spot", "margin", "future with OCO", "perpetual"])
+@pytest.mark.parametrize("trouble", ["none", "no desk", "the stop trades first", "the cancel is lost", "a restart"])
+def test_a_kill_closes_a_position_whose_stop_has_moved_since_the_backup(kind: str, trouble: str) -> None:
+    case = restored(kind)
+    send = case.venue.cancel
+
+    def cancel(placement: Placement, venue_order: str) -> None:
+        if placement.trigger_price == 90:  # with reduce-only, the log's stop rests too
+            send(placement, venue_order)
+            return
+        del vars(case.venue)["cancel"]
+        assert case.written(DifferenceFound)[-1].text.startswith("the kill cancels")
+        if trouble == "the stop trades first":
+            case.engine.set_price(BTC, Decimal(94))
+        if trouble != "the cancel is lost":
+            send(placement, venue_order)
+
+    vars(case.venue)["cancel"] = cancel
+    kill(case)
+    if trouble != "no desk":
+        case.exit()
+    if trouble == "a restart":
+        case.restart()
+    case.run(1 if trouble == "none" else 30)
+    assert (case.held(), len(case.engine.fills)) == (Decimal(0), 2)
+    is_left = (kind, trouble) == ("perpetual", "the cancel is lost")  # reduce-only lets the exit go ahead
+    assert is_left or not case.stops()
+
+
+def test_a_kill_leaves_a_forgotten_stop_that_may_protect_more_than_the_log_knows() -> None:
+    kill(case := restored("spot", coins=10))
+    case.exit()
+    case.run(30)
+    assert (owned(case, BTC), case.stops()) == (Decimal(2), [(2, 95)])
+
+
 def test_a_kill_ends_a_stop_that_the_desk_does_not_know(case: Case) -> None:
     case.stop()
     assert case.driver

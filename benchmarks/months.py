@@ -1,7 +1,7 @@
 """Trades seeded months with everyday trouble, and prints their differences from the backtest by cause.
 
     python -m benchmarks.months [--months 100] [--seed 0] [--workers 2]
-    python -m benchmarks.months --seed 7 --months 1 --show --keep /tmp/months
+    python -m benchmarks.months --seed 7 --months 1 --show --keep months
 
 Exits with 1 if a difference is unexplained. See docs/months.md.
 """

@@ -23,6 +23,14 @@ from quorum.schemas.events.execution import OrderRequested
 
 Status = Literal["running", "halted", "paused", "closing", "killed", "stopped", "retired"]
 PriceState = Literal["no prices", "stale prices", "market closed"]
+Money = Literal["paper", "play", "real", "unknown"]
+"""`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: the user's executor."""
+MONEY_WORDS: dict[Money, str] = {
+    "paper": "on paper",
+    "play": "play money",
+    "real": "REAL MONEY",
+    "unknown": "possibly REAL MONEY",
+}
 State = Literal[Status, PriceState, "behind", "no worker", "no venue"]
 QuestionEnd = ConsensusReached | ConsensusFailed | QuestionScreened
 

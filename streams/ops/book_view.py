@@ -5,13 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
-from typing import Literal
 
 import msgspec
 
 from quorum.agents.common.money import add, subtract, total
 from quorum.reports.projection import Mark, Projection
-from quorum.reports.state import State, Status
+from quorum.reports.state import Money, State, Status
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.settings import MarkMinutes
@@ -32,14 +31,6 @@ ANSWERED_NS = NS_PER_MIN
 """A desk that has come this far beyond a command, in ns, has processed it."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
-Money = Literal["paper", "play", "real", "unknown"]
-"""`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: the user's executor."""
-MONEY_WORDS: dict[Money, str] = {
-    "paper": "on paper",
-    "play": "play money",
-    "real": "REAL MONEY",
-    "unknown": "possibly REAL MONEY",
-}
 
 
 def money_of(accounts: Iterable[Account | _Account]) -> Money:

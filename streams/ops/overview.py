@@ -7,7 +7,7 @@ nothing. Only the newest records are read, so older facts may be missing; `Overv
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Self
 
 from quorum.agents.executor.messages import original_of
@@ -266,3 +266,14 @@ class Watcher(ABC):
     @abstractmethod
     def follow(self, seconds: float) -> None:
         """Process new records for up to `seconds`, then update how far the journals reach."""
+
+
+def joined(watchers: Sequence[Watcher]) -> Overview:
+    """Return the books of several logs. Of two with one name, commands reach the first."""
+    overview = Overview()
+    for watcher in reversed(watchers):
+        for view in watcher.overview.in_order(retired=True):
+            if view.has_settings or view.book not in overview.books:  # a move copies the settings last
+                overview.books[view.book] = view
+        overview.partial |= watcher.overview.partial
+    return overview

@@ -6,18 +6,19 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
 from quorum.agents.common.money import ZERO, plain, total
-from quorum.reports.state import BookState, State, WorkingOrder
+from quorum.reports.state import MONEY_WORDS, BookState, Money, State, WorkingOrder
 from quorum.schemas.base import NS_PER_S, venue_of
 from quorum.schemas.events.decisions import HALTING, BreakerTripped
 from quorum.schemas.events.operations import BookValue
-from quorum.streams.ops.book_view import MONEY_WORDS, BookView, Money
-from quorum.streams.ops.overview import Overview, Watcher
 
+if TYPE_CHECKING:  # they load numpy, without which the web server starts sooner
+    from quorum.streams.ops.book_view import BookView
+    from quorum.streams.ops.overview import Overview
 OUT_OF_ORDER: frozenset[State] = frozenset({"stopped", "no worker", "behind", "no venue"})
 NAMED_STALE = 3
 MAX_DUST = Decimal("0.01")
@@ -196,17 +197,6 @@ def _stop_kept(view: BookView, stops: Sequence[WorkingOrder], quantity: Decimal,
     bare = quantity.copy_abs() - resting
     dust = min(view.lot_sizes.get(stops[0].order.instrument, ZERO), resting * MAX_DUST)
     return "venue" if bare <= ZERO or bare < dust else "partly"
-
-
-def joined(watchers: Sequence[Watcher]) -> Overview:
-    """Return the books of several logs. Of two with one name, commands reach the first."""
-    overview = Overview()
-    for watcher in reversed(watchers):
-        for view in watcher.overview.in_order(retired=True):
-            if view.has_settings or view.book not in overview.books:  # a move copies the settings last
-                overview.books[view.book] = view
-        overview.partial |= watcher.overview.partial
-    return overview
 
 
 def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str, object]:

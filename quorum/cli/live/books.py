@@ -254,9 +254,10 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
 
     `lost` names those that were recovered. Sends nothing. Raises BookError if one of them cannot be applied.
     """
+    from quorum.reports.state import MONEY_WORDS
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.hosting.book_conflicts import check_admissible
-    from quorum.streams.ops.book_view import MONEY_WORDS, money_of
+    from quorum.streams.ops.book_view import money_of
     from quorum.streams.ops.change_preview import effects
 
     check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())

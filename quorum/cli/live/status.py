@@ -36,7 +36,8 @@ def status(
 
     from quorum.cli.live.status_table import table_of
     from quorum.display.console import Console
-    from quorum.streams.ops.status import document, joined
+    from quorum.streams.ops.overview import joined
+    from quorum.streams.ops.status import document
 
     console = Console()
     with ExitStack() as stack:

@@ -56,7 +56,11 @@ def restated(order: OrderRequested, filled: Decimal, split: ActionApplied) -> tu
     quantity, filled = new_progress(order.quantity, filled, split, opens=not order.reduce_only)
     levels = {x: new_level(getattr(order, x), split) for x in ("limit_price", "trigger_price", "trigger_distance")}
     trails = tuple(
-        replace(x, distance=new_level(x.distance, split), after_gain=new_level(x.after_gain, split))
+        replace(
+            x,
+            distance=x.distance if x.in_percent else new_level(x.distance, split),
+            after_gain=new_level(x.after_gain, split),
+        )
         for x in order.trails
     )
     return replace(order, quantity=quantity, trails=trails, **levels), filled

@@ -72,9 +72,9 @@ def trails_of(desk: Desk, holding: Holding, rules_pct: float | None, atr: Decima
         plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None
         for atrs in (settings.trail_atr, settings.trail_after_atr)
     )
-    trails = [Trail(percent=plain(exact(rules_pct)))] if rules_pct else []
+    trails = [Trail(distance=plain(exact(rules_pct)), in_percent=True)] if rules_pct else []
     if distance:
         trails.append(Trail(distance=distance, after_gain=gain))
     if settings.trail_pct and (gain or not settings.trail_after_atr):
-        trails.append(Trail(percent=plain(exact(settings.trail_pct)), after_gain=gain))
+        trails.append(Trail(distance=plain(exact(settings.trail_pct)), in_percent=True, after_gain=gain))
     return tuple(trails)

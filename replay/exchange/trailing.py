@@ -13,7 +13,7 @@ def trailed(order: Working, lot: Lot, price: float) -> float:
     """Return the level of a lot's stop once the market has been at a price."""
     side, level = _side(order), order.level
     for trail in order.request.trails:
-        distance = float(trail.distance or 0) + abs(price) * float(trail.percent or 0) / 100
+        distance = float(trail.distance) * (abs(price) / 100 if trail.in_percent else 1.0)
         has_begun = not trail.after_gain or side * (price - float(lot.first_price)) >= trail.after_gain
         if has_begun and side * (price - level) > distance:
             level = float(f"{price - side * distance:.12g}")  # without the noise of floats, so that a touch counts

@@ -76,9 +76,9 @@ OPPOSED = "the book holds the other side"
 class Trail(Record, frozen=True, kw_only=True):
     """How far behind the best price the book keeps a stop."""
 
-    distance: DecimalLevel | None = None
-    percent: DecimalLevel | None = None
-    """Alternative to `distance`: percent of the best price."""
+    distance: DecimalLevel
+    in_percent: bool = False
+    """Whether `distance` is in percent of the best price, and not in the quote currency."""
     after_gain: DecimalLevel | None = None
     """Distance from the entry's first fill that the price must reach before the stop follows it."""
 

@@ -90,7 +90,7 @@ NUMBERS = {
     "level": """
         PlacementStarted.stop_price PlacementChanged.trigger_price
         PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size OrderRequested.trigger_pct
-        OrderRequested.limit_price OrderRequested.trigger_price Trail.distance Trail.percent Trail.after_gain
+        OrderRequested.limit_price OrderRequested.trigger_price Trail.distance Trail.after_gain
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
         TradeApproved.stop_distance
         TradeApproved.target_distance TradeApproved.collar_price TradeProposed.trigger_price

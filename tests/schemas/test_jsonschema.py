@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from decimal import Decimal
 from functools import cache
 from pathlib import Path
@@ -92,8 +93,11 @@ def test_schemas_accept_decimals_only_as_well_formed_strings(path: str) -> None:
 
 def location_of(event: dict[str, Any], path: str) -> tuple[dict[str, Any], str]:
     """Return the JSON object that contains the field (the event or one of its parts), and the field's name."""
-    name, field = path.split(".")
-    return (event[f"{name.lower()}s"][0] if name in ("Clamp", "Route") else event), field
+    *steps, field = re.findall(r"\w+", changed(path, Decimal(1))[1])
+    holder: Any = event
+    for step in steps:
+        holder = holder[int(step) if step.isdigit() else step]
+    return holder, field
 
 
 @pytest.mark.slow

@@ -114,7 +114,6 @@ def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
 def pass_time(desk: Desk, holding: Holding) -> None:
     """End a goal at its time limit, or schedule a clock tick for that."""
     if holding.goal.lapses_at <= desk.now:
-        missed.report_unreached(desk, holding, _IN_WORDS["time limit"])
         drop_entries(holding)
     desk.wake(holding.goal.lapses_at, holding)
     target = holding.goal.target

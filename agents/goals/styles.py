@@ -9,6 +9,7 @@ from decimal import Decimal
 
 from quorum.agents.common.money import ZERO, exact, level_on_tick, moved_by_bps
 from quorum.agents.desk import Desk, Holding
+from quorum.agents.goals.following import watch_next_close
 from quorum.agents.goals.progress import drop_leg, is_tried_once, settle_for
 from quorum.agents.state.trading import Missing, Schedule, SizedLeg
 from quorum.schemas.base import NS_PER_S
@@ -60,7 +61,7 @@ def _give_up(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
         settle_for(holding, leg, holding.held(leg.side))
     else:
         begin_again(holding, leg)
-        holding.wake_bar = holding.market.bars + 1
+        watch_next_close(holding)
 
 
 def begin_again(holding: Holding, leg: SizedLeg) -> None:

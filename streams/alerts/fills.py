@@ -20,7 +20,7 @@ from quorum.streams.alerts.outbox import notice_of
 from quorum.streams.event_log import EventLog
 
 TOLD = (None, "fee", "dust")
-"""Reasons of the bookings that are told: a fill, its fee if that is paid in the coin, and an unsellable remainder."""
+"""The position changes that a fill message covers: the fill, a fee paid in the base asset, and dust."""
 log = getLogger("quorum.alerts")
 
 

@@ -29,11 +29,16 @@ MEMORY = Path("/dev/shm")
 """Each test creates 150 partitions, which takes half the time there."""
 
 
+def storage() -> TemporaryDirectory[str]:
+    """Return a folder for brokers, in memory if there is room."""
+    has_room = MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 8 << 30
+    return TemporaryDirectory(prefix="kafka-", dir=MEMORY if has_room else None)
+
+
 @contextmanager
 def shared_broker() -> Iterator[Kafka]:
     """Run a broker with the local JDK. Raises KafkaError."""
-    has_room = MEMORY.is_dir() and shutil.disk_usage(MEMORY).free > 8 << 30
-    with TemporaryDirectory(prefix="kafka-", dir=MEMORY if has_room else None) as folder:
+    with storage() as folder:
         broker = Broker(Path(folder), settings=NEVER_FENCED)
         broker.start()
         try:

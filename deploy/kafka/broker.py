@@ -71,12 +71,16 @@ class Broker:
         formatted. They log in with SCRAM-SHA-512 and have only the rights that ACLs grant; `admin` has all rights.
         """
         self.folder = folder
-        self.port, self._controller_port = port or free_port(), free_port()
+        self.port, self.controller_port = port or free_port(), free_port()
         self.bootstrap = f"127.0.0.1:{self.port}"
         self._settings, self._users, self._login_port = settings or {}, users or {}, free_port()
         self.login = f"127.0.0.1:{self._login_port}"
         self._java = (*JAVA, *(FAST_START if short_lived else SHORT_PAUSES))
         self._process: subprocess.Popen[bytes] | None = None
+        self.peers: Sequence[Broker] = [self]
+        """All brokers of its cluster, in the order of their ids. They use the first one's `cluster_id`."""
+        # The storage tool would take an id that begins with a hyphen for an option.
+        self.cluster_id = urlsafe_b64encode(b"Q" + secrets.token_bytes(15)).decode().rstrip("=")
 
     def __enter__(self) -> Self:
         """Start."""
@@ -137,28 +141,39 @@ class Broker:
             self._process.wait()
             self._process = None
 
-    def _write_properties(self) -> Path:
-        files = ["server.properties", *(["guarded.properties"] if self._users else [])]
-        properties = [line for file in files for line in (HERE / file).read_text("utf-8").splitlines() if "=" in line]
-        settings = dict(line.split("=", 1) for line in properties if not line.startswith("#")) | dict(self._settings)
-        lines = [f"{name}={value}" for name, value in settings.items()]
+    def send_signal(self, number: signal.Signals) -> None:
+        """Send a signal, such as SIGSTOP to freeze the broker and SIGCONT to let it continue."""
+        if self._process is not None:
+            self._process.send_signal(number)
+
+    def read(self, name: str) -> str:
+        """Return a text file from its storage."""
+        return (self.folder / "data" / name).read_text("utf-8")
+
+    def properties(self) -> dict[str, str]:
+        """Return its settings, with ports and folder filled in."""
+        files = ["server", *(["guarded"] if self._users else []), *(["replicated"] if len(self.peers) > 1 else [])]
+        lines = [line for file in files for line in (HERE / f"{file}.properties").read_text("utf-8").splitlines()]
+        settings = dict(line.split("=", 1) for line in lines if "=" in line and not line.startswith("#"))
         places = {
+            "node": self.peers.index(self) + 1,
+            "voters": ",".join(f"{n}@127.0.0.1:{peer.controller_port}" for n, peer in enumerate(self.peers, 1)),
             "port": self.port,
-            "controller_port": self._controller_port,
+            "controller_port": self.controller_port,
             "login_port": self._login_port,
             "data": self.folder / "data",
         }
+        return {name: Template(value).substitute(places) for name, value in {**settings, **self._settings}.items()}
+
+    def _write_properties(self) -> Path:
         path = self.folder / "server.properties"
         path.touch(mode=0o600)
-        path.write_text(Template("\n".join(lines) + "\n").substitute(places), "utf-8")
+        path.write_text("".join(f"{name}={value}\n" for name, value in self.properties().items()), "utf-8")
         return path
 
     def _format(self, jars: Path, properties: Path) -> None:
-        cluster = urlsafe_b64encode(secrets.token_bytes(16)).decode().rstrip("=")
-        while cluster.startswith("-"):  # the tool would take it for an option
-            cluster = urlsafe_b64encode(secrets.token_bytes(16)).decode().rstrip("=")
         command = [*JAVA, *FAST_START, "-cp", f"{jars}/*", "kafka.tools.StorageTool", "format"]
-        command += ["--cluster-id", cluster, "--config", str(properties)]
+        command += ["--cluster-id", self.peers[0].cluster_id, "--config", str(properties)]
         for user, password in self._users.items():
             command += ["--add-scram", f"SCRAM-SHA-512=[name={user},password={password}]"]
         made = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -11,6 +11,7 @@ import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
@@ -18,13 +19,14 @@ import pytest
 from msgspec import structs
 
 from deploy.kafka.broker import Broker, free_port, wait_for_answer, what_is_missing
+from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka
-from tests.kafka import SHARED, shared_broker
+from tests.integration.containers import IMAGE, ContainerBroker
+from tests.kafka import SHARED, shared_broker, storage
 
 NO_KAFKA = "no Kafka: "
-IMAGE = "apache/kafka:4.1.1@sha256:0bc1bb2478f45b6cea78864df86acdc11e8df2c5172477819a4d12942cbe5d40"
 
 
 @pytest.fixture(scope="session")
@@ -67,11 +69,26 @@ def _jdk() -> None:
 def make_broker(_jdk: None, tmp_path: Path) -> Iterator[Callable[..., Broker]]:
     """Yield a function that starts a broker which the test may kill and restart; it is stopped at the end.
 
-    The function takes the arguments of `Broker` except the folder. It needs the JDK: a container cannot be killed
-    like a process.
+    The function takes the arguments of `Broker` except the folder. It needs the JDK.
     """
     with ExitStack() as stack:
         yield lambda **options: stack.enter_context(Broker(tmp_path / f"kafka-{secrets.token_hex(4)}", **options))
+
+
+@pytest.fixture(scope="module")
+def running_cluster() -> Iterator[ThreeBrokers]:
+    with ExitStack() as stack:
+        if (reason := what_is_missing()) and not _docker_runs():
+            _miss(f"{reason}; and no Docker engine answers")
+        folder = Path(stack.enter_context(storage()))
+        yield stack.enter_context(ThreeBrokers(folder, kind=partial(ContainerBroker, stack) if reason else Broker))
+
+
+@pytest.fixture
+def three_brokers(running_cluster: ThreeBrokers) -> ThreeBrokers:
+    """The module's replicated cluster, with all brokers in sync. A test may leave some of them dead."""
+    running_cluster.heal()
+    return running_cluster
 
 
 def _miss(reason: str) -> NoReturn:

@@ -15,11 +15,13 @@ import asyncio
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Protocol, cast
 
 import faust
-from aiokafka import ConsumerRecord
+from aiokafka import ConsumerRecord, TopicPartition
+from aiokafka.errors import IllegalStateError
 from faust.transport.drivers.aiokafka import Transport
 from faust.types import TP
 from faust.types.tuples import ConsumerMessage
@@ -41,8 +43,20 @@ class _JournalThread(CommittedThread):
         fetched = await super()._fetch_records(*args, **kwargs)
         return {place: [records] for place, records in fetched.items() if records}
 
+    async def skip_to(self, place: TopicPartition, offset: int) -> None:
+        consumer = self._ensure_consumer()
+        with suppress(IllegalStateError):  # the partition has gone to another worker
+            if await consumer.position(place) < offset:
+                consumer.seek(place, offset)
+
 
 class _JournalConsumer(CommittedConsumer):
+    _thread: _JournalThread
+
+    async def skip_to(self, tp: TP, offset: int) -> None:
+        """Fetch no more records before `offset`."""
+        await self._thread.call_thread(self._thread.skip_to, TopicPartition(*tp), offset)
+
     def _new_consumer_thread(self) -> _JournalThread:
         return _JournalThread(self, loop=self.loop, beacon=self.beacon)
 
@@ -80,8 +94,11 @@ class JournalAgent(Protocol):
     async def on_assigned(self, _app: object, assigned: set[TP], **_: object) -> None:
         """Note which partitions this worker has after a rebalance."""
 
-    def process(self, partition: int, records: Iterable[JournalRecord]) -> None:
-        """Process consecutive records of a partition."""
+    def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
+        """Process consecutive records of a partition, and return an offset before which none is needed any more.
+
+        If the group has lost its offsets, the records come from the journal's start, and the agent is far ahead.
+        """
 
 
 def make_app(
@@ -113,18 +130,21 @@ def make_app(
         loop, ended = asyncio.get_running_loop(), threading.Event()
         try:
             async for event in stream.events():
-                await loop.run_in_executor(None, _process, agent, cast("Records", event.message.value), ended)
+                message = event.message
+                needed = await loop.run_in_executor(None, _process, agent, cast("Records", message.value), ended)
+                if needed > message.offset + 1:
+                    await cast("_JournalConsumer", app.consumer).skip_to(message.tp, needed)
         finally:
             ended.set()
 
     return app
 
 
-def _process(agent: JournalAgent, records: Records, ended: threading.Event) -> None:
+def _process(agent: JournalAgent, records: Records, ended: threading.Event) -> int:
     """Process records until the agent has ended. The next desk finds the rest by the books' positions."""
     pending = (each for each in records if not ended.is_set())
     converted = (JournalRecord(each.partition, each.offset, each.value or b"", each.headers) for each in pending)
-    agent.process(records[0].partition, converted)
+    return agent.process(records[0].partition, converted)
 
 
 class DeskAgent:
@@ -153,8 +173,8 @@ class DeskAgent:
         self._elsewhere = set(range(PARTITIONS)) - {place.partition for place in assigned}
         self._outdated |= self._elsewhere
 
-    def process(self, partition: int, records: Iterable[JournalRecord]) -> None:
-        """Process consecutive records of a journal partition."""
+    def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
+        """Process consecutive records of a journal partition, and return the next offset that its books need."""
         self.is_idle = False
         desk = self.partitions.get(partition)
         if desk is None:
@@ -163,6 +183,7 @@ class DeskAgent:
         if partition not in self._elsewhere:
             self._outdated.discard(partition)
         self.is_idle = True
+        return desk.offset or 0
 
     def save(self) -> None:
         """Save every book's state, so that the next worker resumes from here even if it runs another version.

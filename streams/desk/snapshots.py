@@ -14,7 +14,7 @@ from confluent_kafka import KafkaException, Message, Producer
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPIC_OF
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import backwards, bounds, read_back
+from quorum.streams.kafka.reading import backwards, bounds, read_back, start_of_book
 from quorum.streams.kafka.records import header_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import OFFSET
@@ -33,6 +33,9 @@ log = getLogger("quorum.snapshots")
 class Restorable(Protocol):
     """Something that can resume from a saved state."""
 
+    name: str
+    """Name of the book."""
+
     def restore(self, saved: StateSaved) -> bool:
         """Restore the state. Return False and change nothing if it is damaged."""
 
@@ -48,13 +51,12 @@ def restore(
 ) -> dict[str, int]:
     """Restore each of `books`, by key, from its newest intact state, and return the journal offsets to resume from.
 
-    The offset is 0 for a book without a state. With `before`, states that resume at a later offset are skipped. So are
-    the states of desks and strategies that do not belong to the journal. The topic is read once for all books.
-
+    A book without a state resumes at its first entry. With `before`, states that resume at a later offset are skipped.
+    So are the states of desks and strategies that do not belong to the journal. The topic is read once for all books.
     With `since_upgrade`, the state of the last upgrade counts even if it is later than `before`. Other software has
     decided until then, so those entries cannot be repeated.
     """
-    starts = dict.fromkeys(books, 0)
+    starts: dict[str, int] = {}
     pending = {key.encode(): key for key in books}
     for message in backwards(kafka, topic, partition) if pending else ():
         name, at = (message.key() or b"").removesuffix(UPGRADE.encode()), _offset_of(message)
@@ -72,7 +74,7 @@ def restore(
             log.error("snapshot skipped: it is damaged, or this version cannot read it", extra={"key": key})
         if not pending:
             break
-    return starts
+    return starts | {key: start_of_book(kafka, books[key].name) for key in pending.values()}
 
 
 def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: int) -> bool:

@@ -1,9 +1,10 @@
 """The desk: turns journal records into decisions for the books of this worker's partitions.
 
-Recovery needs no rebalance hook, because each book's position shows whether a record is the next one. If it is not (the
-worker is new, or the partition was elsewhere in between), the desk loads the newest snapshot before the record and
-applies the journal since then. It sends the resulting events again, with the same ids, unless they are known to have
-arrived. Every output is thus sent at least once, and consumers drop the ids that they have already seen.
+Recovery needs neither a rebalance hook nor the group's offsets, because each book's position shows whether a record is
+the next one. If it is not (the worker is new, or the partition was elsewhere in between), the desk loads the newest
+snapshot and applies the journal since then. It sends the resulting events again, with the same ids, unless they are
+known to have arrived. Every output is thus sent at least once, and consumers drop the ids that they have already seen.
+A snapshot is saved only after its events were delivered, so no event from before it is sent again.
 
 In case `orders` has lost them, unanswered requests are repeated after a recovery, before a kill or a resume, and when
 an executor reports a difference, such as that loss.
@@ -22,7 +23,6 @@ from msgspec.structs import replace
 from quorum.replay.code_version import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.control import BookResumed, ClockTicked, KillSwitchPulled
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -31,11 +31,12 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import UPGRADE, Snapshots, restore
+from quorum.streams.desk.standing import standing_of
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_position, newest_progress, read_back, read_events
+from quorum.streams.kafka.reading import newest_progress, newest_record, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.monitoring.metrics import DeskMeter, show_value
+from quorum.streams.monitoring.metrics import DeskMeter, show_standing, show_value
 from quorum.streams.raw_records import Record, refusal
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
@@ -53,7 +54,7 @@ class DeskPartition:
     """The books of one journal partition on this worker."""
 
     def __init__(self, kafka: Kafka, partition: int, books: Sequence[Book], publisher: Publisher) -> None:
-        """Start without state; the first record determines where to resume.
+        """Start without state; the first record causes a recovery.
 
         `books` are books whose settings are not in their journals, as in a rehearsal.
         """
@@ -87,14 +88,15 @@ class DeskPartition:
         sent = self._publisher.sent
         for record, last, by_book in _joined(records):
             if record.is_moved:  # it is no place to resume at: its book's snapshot comes after it
-                self.offset = self.offset and record.offset + 1
+                self.offset = self.offset and max(self.offset, record.offset + 1)
                 continue
             if not by_book and record.entries() is None:
                 self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
-            if self.offset is None or self._has_gaps(by_book):
+            if self.offset is None or (last >= self.offset and self._has_gaps(by_book)):
                 self._report(sent)
-                self._catch_up(record.offset)
-            self._apply(last, by_book)
+                self.offset = self._catch_up(record.offset)
+            if last >= self.offset:
+                self._apply(last, by_book)
         self._report(sent)
         self._snapshots.poll()
         if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
@@ -106,11 +108,17 @@ class DeskPartition:
         before = {name: host.seq for name, host in self.hosts.items()}
         self._feed(by_book)
         self.offset = offset + 1
-        self._resume_at |= dict.fromkeys(by_book, offset + 1)
+        self._resume_at |= {name: max(offset + 1, self._resume_at.get(name, 0)) for name in by_book}
+        self._note_progress(before)
+
+    def _note_progress(self, before: Mapping[str, int]) -> None:
+        """Prepare the progress of the books that have passed their entry in `before`."""
         for name, host in self.hosts.items():
             if host.seq > before.get(name, 0):
                 self._progress[name] = host.processed()
                 show_value(self._progress[name])
+            if standing := standing_of(host, self._progress.get(name)):
+                show_standing(name, standing)
         self._forget_retired()
 
     def _report(self, sent: int) -> None:
@@ -180,81 +188,88 @@ class DeskPartition:
         for request in host.unanswered if host.failure is None else ():
             self._publisher.send(request)
 
-    def _catch_up(self, offset: int) -> None:
-        """Bring every book to `offset`, or further if a desk has already been further, and send what is missing.
+    def _catch_up(self, offset: int) -> int:
+        """Bring every book at least to `offset`, send what is missing, and return the next offset that a book needs.
 
         A desk publishes a book's progress once all events up to that entry have been delivered. The progress includes a
         hash of all event ids so far. If the newest progress equals the one that this desk computes for the same entry,
-        nothing up to that entry is sent again. If it differs, the journal is applied once more and all events are sent.
+        nothing up to that entry is sent again. If it differs, as after a restore, all events since the snapshot are.
         The exception is a book for which other software decided at the time: its orders cannot be decided again, so the
         book stops.
         """
-        # The newest journal record lists the running books.
-        names = sorted({*self._books, *newest_position(self._kafka, self._partition).seqs})
+        newest, position = newest_record(self._kafka, self._partition)
+        names = sorted({*self._books, *position.seqs})
         published = newest_progress(self._kafka, self._partition, names)
-        stopped: dict[str, StoppedError] = {}
-        while (differing := self._replay(offset, names, published, stopped)) is not None:
-            host = self.hosts[differing]
+        self.hosts, self._resume_at = {}, {}
+        self._load(names)
+        self._recall_software({name for name in published if not self.hosts[name].seq})
+        end = max(offset, max(self._resume_at.values(), default=newest))
+        differing = self._replay(names, end, published)
+        self._load([host.name for host in differing])
+        for host in differing:
+            progress, reloaded = published[host.name], self.hosts[host.name]
             if host.software != this_software():
-                stopped[differing] = host.takeover_error(published[differing])
+                self._publisher.send(reloaded.stop(host.takeover_error(progress), reloaded.now or time.time_ns()))
             else:
                 log.warning(
-                    "events differ from those published before; publishing them again",
-                    extra={"book": differing, "seq": published[differing].seq},
+                    "events differ from those published before; publishing those since the snapshot again",
+                    extra={"book": host.name, "seq": progress.seq, "snapshot": reloaded.seq},
                 )
-            del published[differing]
-        self._resume_at = dict.fromkeys(self.hosts, offset)
+        self._replay([host.name for host in differing if self.hosts[host.name].failure is None], end, {})
+        # A stopped book reports nothing: the next desk must find the progress that this one disagrees with.
+        stopped = {name: host.seq for name, host in self.hosts.items() if host.failure}
+        self._note_progress({name: progress.seq for name, progress in published.items()} | stopped)
         self._meter.caught_up(self.hosts.values())
         for name, host in self.hosts.items():
             if needed := host.bars_needed:
                 until = datetime.fromtimestamp(host.warm_at(needed) // NS_PER_S, UTC).isoformat()
                 log.info("needs more bars before it trades", extra={"book": name, "bars": needed, "until": until})
         self._next_snapshot = time.monotonic_ns() + SNAPSHOT_EVERY_NS
+        return end
 
-    def _replay(
-        self,
-        offset: int,
-        names: Iterable[str],
-        published: Mapping[str, JournalProcessed],
-        stopped: Mapping[str, StoppedError],
-    ) -> str | None:
-        """Load the newest snapshots before `offset`, apply the journal since, and send what `published` does not cover.
+    def _load(self, names: Iterable[str]) -> None:
+        """Start books from their newest sound snapshots."""
+        hosts = {name: BookHost(name, self._books.get(name)) for name in names}
+        self._resume_at |= restore(self._kafka, self._partition, hosts)
+        self.hosts |= hosts
 
-        If a book's events differ from those sent before, return its name without having sent them again.
+    def _replay(self, names: Sequence[str], end: int, published: Mapping[str, JournalProcessed]) -> list[BookHost]:
+        """Apply the journal to books until they have reached both the offset `end` and their `published` progress.
+
+        Events that the progress covers are not sent. Return the books that disagree with it; they have sent nothing.
         """
-        self.hosts = {name: BookHost(name, self._books.get(name)) for name in names}
-        starts = restore(self._kafka, self._partition, self.hosts, offset, since_upgrade=True)
-        self._recall_software({name for name in published if not self.hosts[name].seq})
-        for name, error in stopped.items():
-            self._publisher.send(self.hosts[name].stop(error, self.hosts[name].now or time.time_ns()))
-        silent = {name for name, host in self.hosts.items() if name in published and host.seq < published[name].seq}
-        for name in self.hosts.keys() - silent:
-            self._take_over(self.hosts[name], starts[name])
-        records = 0
-        for message in read_back(self._kafka, JOURNAL, self._partition, min(starts.values(), default=offset)):
+        if not names:
+            return []
+        silent = {name for name in names if name in published and self.hosts[name].seq < published[name].seq}
+        for name in names:
+            if name not in silent:
+                self._take_over(self.hosts[name])
+        following, start, records = set(names), min(self._resume_at[name] for name in names), 0
+        for message in read_back(self._kafka, JOURNAL, self._partition, start):
             at = cast("int", message.offset())
-            if at >= offset and not silent:
+            if not following or (at >= end and not silent):
                 break
-            by_book = _by_book(entries_of(message))
-            self._feed({name: entries for name, entries in by_book.items() if name in self.hosts}, silent)
+            by_book = _by_book(entry for entry in entries_of(message) if entry.book in following)
+            self._feed(by_book, silent)
+            self._resume_at |= {name: max(at + 1, self._resume_at[name]) for name in by_book}
             self._publisher.poll()
             records += 1
-            for name in [name for name in silent if self.hosts[name].seq >= published[name].seq]:
-                if not self.hosts[name].agrees_with(published[name]):
-                    return name
+            for name in sorted(name for name in silent if self.hosts[name].seq >= published[name].seq):
                 silent.remove(name)
-                self._take_over(self.hosts[name], at + 1)
-        if silent:  # the progress covers entries that this journal does not contain
-            return min(silent)
+                if self.hosts[name].agrees_with(published[name]):
+                    self._take_over(self.hosts[name])
+                else:
+                    following.remove(name)
         if records:
             self._publisher.confirm()
-            log.info("caught up", extra={"partition": self._partition, "records": records, "offset": offset})
-        return None
+            log.info("caught up", extra={"partition": self._partition, "records": records, "offset": end})
+        # The progress of a book that is still silent covers entries that this journal does not contain.
+        return [self.hosts[name] for name in names if name in silent or name not in following]
 
     def _recall_software(self, names: Collection[str]) -> None:
         """Find out whether other software has decided for books that have no snapshot to say so.
 
-        That is the case after a restore, or if no snapshot is readable. The desk would otherwise take the past for its
+        That is the case if the snapshots are lost or unreadable. The desk would otherwise take the past for its
         own, and send the orders that it would have placed instead.
         """
         for change in read_events(self._kafka, BOOKS, self._partition, SoftwareChanged) if names else ():
@@ -262,7 +277,7 @@ class DeskPartition:
             if change.book in names and software != this_software():
                 self.hosts[change.book].software = software
 
-    def _take_over(self, host: BookHost, offset: int) -> None:
+    def _take_over(self, host: BookHost) -> None:
         """Repeat a book's unanswered requests. If other software has decided so far, say so and save the state."""
         self._repeat(host)
         current = this_software()
@@ -274,7 +289,8 @@ class DeskPartition:
         )
         for event in host.switch_software():
             self._publisher.send(event)
-        self._snapshots.save(replace(host.saved(), key=host.name + UPGRADE), offset)
+        self._publisher.confirm()
+        self._snapshots.save(replace(host.saved(), key=host.name + UPGRADE), self._resume_at[host.name])
 
     def _forget_retired(self) -> None:
         for name in [name for name, host in self.hosts.items() if host.running.is_retired]:

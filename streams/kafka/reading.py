@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
 from itertools import islice
 from logging import getLogger
 from typing import Any, Self, TypeVar, cast
 
-from confluent_kafka import OFFSET_INVALID, Consumer, Message, TopicPartition
+from confluent_kafka import OFFSET_INVALID, Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.base import Event
@@ -17,12 +18,13 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.kafka.cluster import TopicWatch, once_led, wait_until
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.records import entries_of, position_of, read_own
+from quorum.streams.kafka.records import entries_of, heads_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Place, Position
+from quorum.streams.kafka.wire import FOLLOWED, Place, Position
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
+METADATA_S = 2.0
 GATHER_S = 0.05
 SETTLE_S = 60.0
 """How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
@@ -55,14 +57,16 @@ class Reader:
         member: str | None = None,
         reset: str = "error",
         finds_ends: bool = False,
+        follows: bool = False,
         **settings: Any,  # noqa: ANN401 - librdkafka's own values
     ) -> None:
         """Connect, and read from `starts` on.
 
         `member` is the worker's name, possibly empty, for a reader that will subscribe to `group`. `reset` says what
         happens at an offset that is not there: error, earliest or latest. `finds_ends` keeps `at_end` up to date.
+        A reader that `follows` also reads the partitions that are added to its inputs, from their first record.
         """
-        self._kafka = kafka
+        self._kafka, self._follows = kafka, follows
         config = kafka.consumer(group) if member is None else kafka.member(group, member, reset)
         settings |= {"auto_offset_reset": reset, "enable_partition_eof": finds_ends}
         self.client = Consumer(config | {name.replace("_", "."): value for name, value in settings.items()})
@@ -100,7 +104,7 @@ class Reader:
 
     def poll(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
         """Return the next records as soon as there is one, or none after `wait_s`. Raises as `gather` does."""
-        self.watch.check()
+        self._check_topics()
         first = self.client.poll(wait_s)
         return (
             [] if first is None else self._records([first, *(self.client.consume(limit - 1, 0) if limit > 1 else ())])
@@ -112,8 +116,25 @@ class Reader:
         Raises KafkaError if the client reports an error. The records that came with it are lost to this reader.
         Raises RecreatedError if a topic was replaced; only a new reader can read that.
         """
-        self.watch.check()
+        self._check_topics()
         return self._records(self.client.consume(limit, wait_s))
+
+    @property
+    def grown_topics(self) -> list[str]:
+        """The inputs whose last partition this reader does not read."""
+        counts = self.watch.partitions.items()
+        return [
+            topic for topic, count in counts if topic in FOLLOWED and count and (topic, count - 1) not in self.offsets
+        ]
+
+    def _check_topics(self) -> None:
+        self.watch.check()
+        for topic in self.grown_topics if self._follows else ():
+            del self.watch.partitions[topic]  # if this attempt fails, the watch's next look causes another
+            with suppress(KafkaException):
+                name = self._kafka.name(topic)  # the consumer must ask too, or it would not know the new leaders
+                numbers = self.client.list_topics(name, METADATA_S).topics[name].partitions
+                self.assign({(topic, n): 0 for n in numbers if (topic, n) not in self.offsets})
 
     def read_to_end(self, starts: Mapping[Place, int]) -> Iterator[list[Message]]:
         """Assign partitions, and yield this reader's records until each of them has been read to its end.
@@ -230,7 +251,32 @@ def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
 
 def newest_position(kafka: Kafka, partition: int) -> Position:
     """Return how far a journal partition has come, according to its sequencer's newest record."""
-    return next(filter(None, map(position_of, backwards(kafka, JOURNAL, partition))), Position())
+    return newest_record(kafka, partition)[1]
+
+
+def newest_record(kafka: Kafka, partition: int) -> tuple[int, Position]:
+    """Return the offset of a sequencer's newest journal record, and its position, which lists the running books."""
+    for message in backwards(kafka, JOURNAL, partition):
+        if position := position_of(message):
+            return cast("int", message.offset()), position
+    return 0, Position()
+
+
+def start_of_book(kafka: Kafka, book: str) -> int:
+    """Return a journal offset shortly before a book's first entry, or 0 if it cannot be found.
+
+    The book may have joined a partition that is years old. Every record since then lists it, so bisection finds it.
+    """
+    partition = partition_of(book)
+    low, high = bounds(kafka, JOURNAL, partition)
+    if high - low <= MAX_BLOCK_OFFSETS:
+        return 0
+    while high - low > MAX_BLOCK_OFFSETS:
+        middle = (low + high) // 2
+        position = next(filter(None, map(position_of, read_back(kafka, JOURNAL, partition, middle))), None)
+        low, high = (low, middle) if position is None or position.seqs.get(book) else (middle, high)
+    heads = (head for message in read_back(kafka, JOURNAL, partition, low) for head in heads_of(message))
+    return low if next((head.seq for head in heads if head.book == book), 0) == 1 else 0
 
 
 def backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None = None) -> Iterator[Message]:

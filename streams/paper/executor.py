@@ -56,6 +56,8 @@ GATHER_S = 0.02
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
 JOURNAL_POLL_S = 1.0
+RECENT_PROGRESS = 10_000
+"""Offsets of `progress` that an account reads if it has no place there. Each report replaces the earlier ones."""
 _TOPICS = (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)
 """In the order of the fields of `Offsets`."""
 log = getLogger("quorum.executor")
@@ -132,7 +134,9 @@ class PaperExecutor(Part):
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
         self._known.update(names)
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
-        restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
+        for key, start in restore(self._kafka, self._partition, accounts, topic=ACCOUNTS).items():
+            if not accounts[key].seq:
+                accounts[key].offsets = Offsets(journal=start)
         bounds = self._bounds()
         # Answers that were on their way to the journal may be lost for good.
         cut = {
@@ -441,6 +445,8 @@ def _resume_offset(topic: str, offset: int, bounds: Mapping[str, tuple[int, int]
     Raises KafkaError if the journal has been truncated. If it ends earlier, the account is rebuilt instead.
     """
     low, high = bounds[topic]
+    if topic == PROGRESS and not max(low, 1) <= offset <= high:
+        return max(low, high - RECENT_PROGRESS)
     if low <= offset <= high or not offset or (topic == JOURNAL and offset > high):
         return max(low, offset)
     if topic == JOURNAL:

@@ -21,7 +21,7 @@ from quorum.streams.desk.app import make_app
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.reading import newest_record, read_back
 from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.strategy.worker import Batch, HostedBook, Strategies
@@ -60,6 +60,8 @@ class StrategyAgent:
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         self._kafka, self._clock = kafka, clock
         self.partitions: dict[int, Strategies] = {}
+        self._taken_over_at: dict[int, int] = {}
+        """Offset of each partition's newest record at that time."""
         self._is_idle = True
 
     async def on_assigned(self, _app: object, assigned: set[TP], **_: object) -> None:
@@ -67,14 +69,22 @@ class StrategyAgent:
         for partition in self.partitions.keys() - {place.partition for place in assigned}:
             self.partitions.pop(partition).close()
 
-    def process(self, partition: int, records: Iterable[JournalRecord]) -> None:
-        """Process consecutive records of a journal partition."""
+    def process(self, partition: int, records: Iterable[JournalRecord]) -> int:
+        """Process consecutive records of a journal partition, and return the offset from which they are needed.
+
+        When the worker takes over a partition, the running books follow it from their saved states to its end.
+        """
         self._is_idle, strategies = False, self.partitions.get(partition)
         if strategies is None:
             connect = partial(PartitionLog, self._kafka, partition, self._clock)
             strategies = self.partitions[partition] = Strategies(connect, self._clock)
-        strategies.process(Batch(each.entries() or (), each.offset + 1) for each in records if not each.is_moved)
+            self._taken_over_at[partition], position = newest_record(self._kafka, partition)
+            strategies.start(position.seqs)
+        first = self._taken_over_at[partition]
+        needed = (each for each in records if each.offset >= first and not each.is_moved)
+        strategies.process(Batch(each.entries() or (), each.offset + 1) for each in needed)
         self._is_idle = True
+        return first
 
     def save(self) -> None:
         """Save the states, unless a record is unfinished."""

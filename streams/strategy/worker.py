@@ -241,6 +241,10 @@ class Strategies:
         self._followers = Followers(connect(), clock, lambda name: Follower(name, objection=self._isolate))
         self._isolated: dict[str, IsolatedBook] = {}
 
+    def start(self, names: Iterable[str]) -> None:
+        """Bring books from their saved states to the journal's end. Any other book starts with its next entry."""
+        self._followers.process((), starting=names)
+
     def process(self, batches: Iterable[Batch]) -> None:
         """Take the journal's newest entries. Raises what the log raises; the state is then unusable."""
         own = list(by_book(batches))

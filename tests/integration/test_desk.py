@@ -246,8 +246,9 @@ def test_a_new_desk_resumes_from_the_newest_snapshot(kafka: Kafka, monkeypatch: 
         return read_back(kafka, topic, partition, start, end)
 
     monkeypatch.setattr("quorum.streams.desk.worker.read_back", record_reads)
-    process_all(kafka, len(last) - 2)
-    assert [start for topic, start in reads if topic == JOURNAL] == [len(last) - 2]
+    assert process_all(kafka).offset == len(last)
+    assert [start for topic, start in reads if topic == JOURNAL] == [len(last)]
+    assert duplicates(outputs(kafka)) == 0
 
 
 @pytest.mark.nightly

@@ -116,8 +116,9 @@ async def first_record(kafka: Kafka, folder: Path, monkeypatch: pytest.MonkeyPat
     records: asyncio.Queue[bytes] = asyncio.Queue()
     loop = asyncio.get_running_loop()
 
-    def process(_desk: object, _partition: int, fetched: Iterator[JournalRecord]) -> None:
+    def process(_desk: object, _partition: int, fetched: Iterator[JournalRecord]) -> int:
         loop.call_soon_threadsafe(records.put_nowait, next(fetched).value)
+        return 0
 
     monkeypatch.setattr(application.DeskAgent, "process", process)
     app = application.make_app(kafka, application.DeskAgent(kafka, []), data_dir=folder)

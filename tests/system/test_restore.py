@@ -18,6 +18,7 @@ import pytest
 from confluent_kafka import KafkaException
 
 from quorum.agents.common.snapshot import unpack
+from quorum.agents.running import RunningBook
 from quorum.replay.audit.run import audit
 from quorum.replay.code_version import Software
 from quorum.replay.exchange.state import ExchangeState
@@ -30,7 +31,7 @@ from quorum.schemas.events.execution import FundingPaid, OrderAnswer, OrderFille
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.streams.desk import bookhost, worker
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.desk.bookhost import BookHost
@@ -255,6 +256,61 @@ def test_a_desk_skips_a_snapshot_from_before_the_restore_although_the_journal_ha
         with stage.running(Sequencer(KAFKA, N, Registry(KafkaLog(KAFKA), [BOOK]))):
             stage.kernel.sleep(8)
         assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] == 0
+
+    Stage().play(scene)
+
+
+@contextmanager
+def applied_entries() -> Iterator[list[int]]:
+    """Yield the numbers of the entries that desks and strategies apply."""
+    seqs, process = [], RunningBook.process
+
+    def record(book: RunningBook, entry: Event) -> list[Event]:
+        seqs.append(entry.seq)
+        return process(book, entry)
+
+    with patch.object(RunningBook, "process", record):
+        yield seqs
+
+
+@pytest.mark.parametrize("lost", ["offsets", "progress", "the journal's end"])
+def test_a_recovery_repeats_nothing_from_before_the_newest_sound_snapshot(lost: str) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(32)
+        saved_at, orders = min(events(topic)[-1].seq for topic in (SNAPSHOTS, STRATEGY_STATES)), events(ORDERS)
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(3)
+            journal = stage.end(JOURNAL)
+            stage.trade(3)
+        if lost != "offsets":
+            stage.cut(*((PROGRESS, 0) if lost == "progress" else (JOURNAL, journal)))
+        with applied_entries() as seqs, stage.deciding(), stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.trade(12)
+        assert min(seqs) > saved_at
+        assert [each for each in events(ORDERS) if each.seq <= orders[-1].seq] == orders
+        check_agreement(executor)
+
+    Stage().play(scene)
+
+
+def test_a_book_without_a_snapshot_skips_what_its_partition_had_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.streams.kafka.reading.MAX_BLOCK_OFFSETS", 4)
+    name = next(each for each in map("b{}".format, count()) if partition_of(each) == N)
+
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.kernel.sleep(20)
+            stage.send("control", change_request(msgspec.structs.replace(BOOK, name=name), "test"))
+            stage.kernel.sleep(9)
+        stage.cut(SNAPSHOTS, 0)
+        records = map(JournalRecord.of, read_back(KAFKA, JOURNAL, N, 0))
+        first = next(each.offset for each in records if any(entry.book == name for entry in each.entries() or ()))
+        starts = restore(KAFKA, N, {each: BookHost(each) for each in (BOOK.name, name)})
+        assert starts[BOOK.name] == 0 < first - 6 <= starts[name] <= first
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(32)
+        assert {each.book for each in events(PAPER_FILLS) if isinstance(each, OrderFilled)} == {BOOK.name, name}
 
     Stage().play(scene)
 

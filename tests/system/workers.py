@@ -95,7 +95,7 @@ class Machine:
             if "venue" in self.roles:
                 book = next(book for book in plan.books if book.accounts)
                 clock = SteadyClock()
-                VenueExecutor(KAFKA, book, VENUE, self._connect(clock), health, clock).run(stopping)
+                VenueExecutor(KAFKA, book, VENUE, self._connect(clock), health, clock, "secret").run(stopping)
             else:
                 roles, extra = [role for role in ROLES if role in self.roles], {"archiver": archiver}
                 extra_roles = extra if "archiver" in self.roles else {}
@@ -153,8 +153,10 @@ class FaustLoop(Generic[A]):
             self._newest[partition] = max(offset, self._newest.get(partition, -1))
             fetched.setdefault(partition, []).append(JournalRecord.of(message))
         for partition, records in fetched.items():
-            self._agent.process(partition, records)
+            needed = self._agent.process(partition, records)
             self._processed[partition] = records[-1].offset + 1
+            if needed > self._processed[partition] and partition in self._assigned:
+                self._consumer.seek(TopicPartition(JOURNAL, partition, needed))
 
     def _on_assign(self, _: Any, places: list[TopicPartition]) -> None:
         self._rewind([*self._assigned, *(place.partition for place in places)])

@@ -1,6 +1,7 @@
 """Where live books keep their events, as the programs around them see it: on Kafka, or in a SQLite file.
 
 Commands, feeds and viewers know only this interface. `streams.kafka_log` and `streams.embedded.log` implement it.
+An export needs only its part `BookLog`, which `streams.lake.log` implements for a lake.
 """
 
 from __future__ import annotations
@@ -57,11 +58,24 @@ class Tail(Protocol):
         """Disconnect. A later call continues where this one ended."""
 
 
-class EventLog(ABC):
-    """The topics of some live books. Methods raise one of `errors` if they cannot be reached."""
+class BookLog(ABC):
+    """The history of some books, which can be read from its beginning."""
 
     where: str
     """Name of the place in messages."""
+
+    @abstractmethod
+    def events(self, topic: str, book: str) -> Iterator[Event]:
+        """Yield a book's events on a topic, oldest first. An event may be repeated."""
+
+    @abstractmethod
+    def journal(self, book: str) -> Iterator[list[Event]]:
+        """Yield a book's journal in batches."""
+
+
+class EventLog(BookLog):
+    """The topics of some live books. Methods raise one of `errors` if they cannot be reached."""
+
     errors: tuple[type[Exception], ...] = (LogError,)
 
     @abstractmethod
@@ -71,6 +85,13 @@ class EventLog(ABC):
     def why_failed(self, part: str, error: BaseException) -> str:
         """Return why a part of a worker has ended, or an empty string if it has crashed."""
         return why_failed(part, error)
+
+    def hazards(self) -> list[str]:
+        """Return a sentence for each setting by which this log may lose records, with its remedy."""
+        return []
+
+    def admit(self, books: Sequence[str]) -> None:
+        """Raise LogError if one of these books has never run here, and the log's settings can lose records."""
 
     # Writing
 
@@ -83,10 +104,6 @@ class EventLog(ABC):
         """Write a command, and wait for its journal entry or its refusal until this monotonic time, in s."""
 
     # Reading
-
-    @abstractmethod
-    def events(self, topic: str, book: str) -> Iterator[Event]:
-        """Yield a book's events on a topic, oldest first. An event may be repeated."""
 
     @abstractmethod
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:

@@ -35,6 +35,7 @@ Cassette = Annotated[
     Path | None,
     typer.Option(help="Folder of recorded model calls. Missing answers are asked once, within the budget, and saved."),
 ]
+LakeBook = Annotated[str, typer.Option("--book", metavar="NAME", help="For a LAKE with several books: which one.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON document.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
 MODEL_FORMS = "ollama:NAME, openai:ID, anthropic:ID, gemini:ID, another PROVIDER:ID, or a .py or .gguf file."

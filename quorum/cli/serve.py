@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.live_connection import kafka_log
-from quorum.cli.options import SERVE_PORT
+from quorum.cli.options import SERVE_PORT, LakeBook
 from quorum.cli.printing import say, tell
 from quorum.runtime.garbage_collection import freeze, gc_paused
 
@@ -25,10 +25,12 @@ WORKSPACE = typer.Option(
 
 
 def serve(
+    ctx: typer.Context,
     runs: Annotated[
-        list[Path] | None,
-        typer.Argument(metavar="[RUNS]...", help="Run folders, or folders that contain runs."),
+        list[str] | None,
+        typer.Argument(metavar="[RUNS]...", help="Run folders, folders that contain runs, or lakes."),
     ] = None,
+    book: LakeBook = "",
     workspace: Annotated[Path | None, WORKSPACE] = None,
     live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
     history: Annotated[int, typer.Option(min=1, metavar="HOURS", help="How far back to read live books.")] = 24,
@@ -48,16 +50,20 @@ def serve(
 
     Example: quorum serve out/demo/run
 
+    Example: quorum serve s3://bucket/lake --book btc
+
     Example: quorum serve --live --url https://quorum.example.com
     """
     with gc_paused():
         from quorum.api.security.access import access_of
         from quorum.api.served_books import Sources
         from quorum.api.server import listen, server_of
+        from quorum.streams.lake.source import open_sources
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)
-    sources = Sources(runs or (), kafka_log() if live else None, history * 3_600, workspace)
+    folders = ctx.with_resource(open_sources(runs or (), book))
+    sources = Sources(folders, kafka_log() if live else None, history * 3_600, workspace)
     with listen(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
         if live:

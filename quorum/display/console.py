@@ -97,6 +97,21 @@ def fetch_progress(what: str, total: int) -> Iterator[Callable[[int], None]]:
 
 
 @contextmanager
+def staged_progress() -> Iterator[Callable[[str, int, int], None]]:
+    """Yield a function that shows a step's name, the amount done and the total. It may be called for every item."""
+    with Bar() as bar:
+        task, shown = bar.add_task("", total=None), ("", 0)
+
+        def show(what: str, done: int, total: int) -> None:
+            nonlocal shown
+            if (state := (what, 1_000 * done // (total or 1))) != shown:
+                (bar.update if what == shown[0] else bar.reset)(task, description=what, completed=done, total=total)
+                shown = state
+
+        yield show
+
+
+@contextmanager
 def counted_progress(what: str) -> Iterator[Callable[[int, int], None]]:
     """Yield a function that sets a progress bar to the amount done and the total."""
     with Bar() as bar:

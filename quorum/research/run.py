@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import ExitStack
 from decimal import Decimal
 from functools import cached_property
 from os import PathLike, fspath
 from pathlib import Path
 from typing import get_args
+from weakref import finalize
 
 import numpy as np
 import pyarrow as pa
@@ -45,6 +47,7 @@ from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
+from quorum.streams.lake.source import open_source
 
 PARTS: Columns[tuple[str, Part]] = {
     "by": (TEXT, lambda x: x[0]),
@@ -63,6 +66,8 @@ VOTERS: Columns[Row] = {
 class Run(Displayed):
     """A finished replay: `quorum.replay` returns one, and `quorum.Run("runs/btc")` opens one.
 
+    `quorum.Run("s3://bucket/lake", book="btc")` opens a live session with its recorded fills. Its folder is temporary.
+
     Attributes:
         folder: Where its log and report.html are. The run itself can be passed wherever this path is expected.
         book: All settings that it traded with.
@@ -70,13 +75,16 @@ class Run(Displayed):
         caveats: What to know before quoting a figure.
     """
 
-    def __init__(self, folder: Location, naming: Naming | None = None) -> None:
+    def __init__(self, folder: Location, naming: Naming | None = None, *, book: str = "") -> None:
         """Read the summary; the log is read when a table needs it. Raises ArchiveError unless the run has finished.
 
-        `quorum.replay` passes the `naming` of its bars.
+        `quorum.replay` passes the `naming` of its bars. A lake is read at once, and raises DivergedError if it is
+        damaged; `book` chooses among its books.
         """
         self._naming = naming or Naming()
-        finished = Finished.read(Path(folder).absolute())
+        with ExitStack() as opened:
+            finished = Finished.read(opened.enter_context(open_source(fspath(folder), book)).folder.absolute())
+            finalize(self, opened.pop_all().close)
         self.folder, self.book, self.summary = finished
         self.caveats = finished.caveats
 

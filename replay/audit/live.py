@@ -10,7 +10,7 @@ from __future__ import annotations
 import zlib
 from array import array
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from itertools import pairwise
@@ -31,16 +31,19 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError, StoppedError
 from quorum.schemas.events.control import BookChangeRequested
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
-from quorum.storage.rundir import RunDir
+from quorum.storage.rundir import SUMMARY, RunDir
 
 MAX_STATE_BYTES = 64 << 20
 """Maximum size of a book's unpacked state. A state with a thousand orders has 1 MB."""
+OnEntry = Callable[[int], None]
+"""Receives the number of each journal entry, to show the progress."""
 
 
-class _Span(NamedTuple):
+class Span(NamedTuple):
     """Journal entries on which one release decided."""
 
     first: int
@@ -62,7 +65,7 @@ class _IncompleteLog(CheckedLog):
         """`times` are those of the journal's entries."""
         super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
         self._times, self._missing = times, list[tuple[str, Head]]()
-        self._foreign = [span for span in _spans(RunDir(root.parent)) if span.software not in (None, this_software())]
+        self._foreign = [span for span in spans_of(RunDir(root.parent)) if span.software not in (None, this_software())]
         self.unmatched: dict[tuple[str, Head], bytes] = {}
         for topic in DERIVED_TOPICS:
             self.set_aside(topic, partial(self._take, topic))
@@ -83,7 +86,7 @@ class _IncompleteLog(CheckedLog):
         except UNREADABLE:
             return False
         is_other = self._has_entry(head) and (head.type == SoftwareChanged.__name__ or self._is_foreign(head.seq))
-        return not (is_other or _is_report(line)) and self.unmatched.setdefault((topic, head), line) is line
+        return not (is_other or is_report(line)) and self.unmatched.setdefault((topic, head), line) is line
 
     def derived(self, event: Event) -> None:
         """Match an event with its line, or count it as missing. Raises DivergedError if the two differ."""
@@ -106,10 +109,10 @@ class _IncompleteLog(CheckedLog):
                 yield f"the {what} some events (entries {min(seqs):,} to {max(seqs):,}: {counts})"
 
 
-def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack) -> Audited:
+def audit_live(run_dir: Path, book: Book, code: AllowedCode, opened: ExitStack, on_entry: OnEntry) -> Audited:
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
-    audited, run = _audit_orders(run_dir, book, opened), RunDir(run_dir)
-    has_other_release = any(span.software not in (None, this_software()) for span in _spans(run))
+    audited, run = _audit_orders(run_dir, book, opened, on_entry), RunDir(run_dir)
+    has_other_release = any(span.software not in (None, this_software()) for span in spans_of(run))
     try:
         _rerun(run, book, code)
     except (DivergedError, StoppedError) as error:
@@ -130,9 +133,10 @@ def _rerun(run: RunDir, book: Book, code: AllowedCode) -> None:
         CheckingFollower(book.name, first, code).feed(read_journal(journal))
 
 
-def _audit_orders(run_dir: Path, book: Book, opened: ExitStack) -> Audited:
+def _audit_orders(run_dir: Path, book: Book, opened: ExitStack, on_entry: OnEntry) -> Audited:
     try:
-        return _audit(run_dir, book, CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False))
+        in_order = CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
+        return _audit(run_dir, book, in_order, on_entry)
     except DivergedError as first:
         times = array("q")
         for entry in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
@@ -141,7 +145,7 @@ def _audit_orders(run_dir: Path, book: Book, opened: ExitStack) -> Audited:
                 raise
         log = _IncompleteLog(run_dir / "log", opened, times)
         try:
-            rest = _audit(run_dir, book, log)
+            rest = _audit(run_dir, book, log, on_entry)
         except DivergedError as error:
             raise (error if log.lost else first) from None
         losses = " and ".join(log.losses())
@@ -153,11 +157,11 @@ def _audit_orders(run_dir: Path, book: Book, opened: ExitStack) -> Audited:
     )
 
 
-def _audit(run_dir: Path, book: Book, log: CheckedLog) -> Audited:
-    reports = log.set_aside("alerts", _is_report)
+def _audit(run_dir: Path, book: Book, log: CheckedLog, on_entry: OnEntry) -> Audited:
+    reports = log.set_aside("alerts", is_report)
     versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
-    spans = list(_spans(RunDir(run_dir)))
+    spans = list(spans_of(RunDir(run_dir)))
     unproven: list[str] = []
     seq = differs_at = 0
     has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
@@ -169,7 +173,7 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog) -> Audited:
             differs_at = differs_at or span.first
             running.restore(span.began)
         try:
-            seq = _repeat(running, journal, span, log)
+            seq = _repeat(running, journal, span, log, on_entry)
         except QuorumError as error:
             if span.software in (None, this_software()) or not isinstance(error, DivergedError | RefusedError):
                 raise
@@ -184,7 +188,8 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog) -> Audited:
             f"the state rebuilt up to journal entry {differs_at - 1} differs from the one saved at the upgrade;"
             f" it was altered, or the two versions keep it differently. {rest}"
         )
-    trusted = ["the journal of a live session: prices, texts, commands, verdicts and fills came from outside"]
+    fills = origin_of_fills(RunDir(run_dir))
+    trusted = [f"the session's journal: prices, texts, commands and verdicts came from outside; its {fills}"]
     trusted += trusted_searches(RunDir(run_dir).counts(JOURNAL))
     if reports:
         trusted.append(f"{reports:,} alerts that were not raised by the session's agents")
@@ -199,6 +204,21 @@ def _audit(run_dir: Path, book: Book, log: CheckedLog) -> Audited:
     )
 
 
+def origin_of_fills(run: RunDir) -> str:
+    """Return a clause that says how many fills a session has, and whether they were real."""
+    changes = [(each.seq, bool(book_of(each.settings).accounts)) for each in run.events("books", BookChanged)]
+    if (run.root / SUMMARY).is_file() and not any(span.software for span in spans_of(run)):
+        changes = []  # a replay has written this journal, whatever accounts its settings name
+    fills = Counter(
+        next((is_real for seq, is_real in reversed(changes) if seq < fill.seq), False)
+        for fill in run.events(JOURNAL, OrderFilled)
+    )
+    if not any(is_real for _, is_real in changes):
+        return f"fills ({fills[False]:,}) were simulated, and no real account was traded"
+    on_paper = f", apart from {fills[False]:,} more that were simulated" if fills[False] else ""
+    return f"fills ({fills[True]:,}) were reported by the book's executor{on_paper}"
+
+
 def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
     """Return an earlier release's snapshot as this one writes it, with the settings and fields added since.
 
@@ -211,18 +231,18 @@ def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
     return fresh.snapshot()
 
 
-def _spans(run: RunDir) -> Iterator[_Span]:
+def spans_of(run: RunDir) -> Iterator[Span]:
     """Yield the spans of the journal, one per release of the software."""
     events = sorted(run.events("books", SoftwareChanged), key=lambda change: change.seq)
     changes = [change for change in events if not change.part]
     if not changes or changes[0].seq:
-        yield _Span(1, changes[0].seq if changes else None, None, b"")
+        yield Span(1, changes[0].seq if changes else None, None, b"")
     for change, following in pairwise([*changes, None]):
         if change is not None:
             parts = {each.part: each.state for each in events if each.id.startswith(f"{change.id}/")}
             began = _unpacked(change.state + b"".join(parts[part] for part in sorted(parts))) if change.state else b""
             software = Software(change.version, change.code_sha256)
-            yield _Span(change.seq + 1, following.seq if following else None, software, began)
+            yield Span(change.seq + 1, following.seq if following else None, software, began)
 
 
 def _unpacked(state: bytes) -> bytes:
@@ -237,11 +257,11 @@ def _unpacked(state: bytes) -> bytes:
     return data
 
 
-def _entries(span: _Span) -> str:
+def _entries(span: Span) -> str:
     return f"journal entries {span.first:,} to {f'{span.last:,}' if span.last else 'the end'}"
 
 
-def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -> int:
+def _repeat(running: RunningBook, journal: Path, span: Span, log: CheckedLog, on_entry: OnEntry) -> int:
     """Feed a span to the agents, compare their events with the log, and return the `seq` of the last entry."""
     seq = span.first - 1
     try:
@@ -255,7 +275,7 @@ def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -
                     f"{JOURNAL}.jsonl: journal entry {entry.seq} follows {seq}; if the missing entries are market"
                     " data from an archive, name it with --archive"
                 )
-            seq = entry.seq
+            on_entry(seq := entry.seq)
             for event in running.process(entry):
                 log.derived(event)
     except QuorumError:
@@ -265,7 +285,7 @@ def _repeat(running: RunningBook, journal: Path, span: _Span, log: CheckedLog) -
     return seq
 
 
-def _is_report(line: bytes) -> bool:
+def is_report(line: bytes) -> bool:
     """Return whether an alert comes from the desk's host or from a part that reads no journal, not from an agent."""
     try:
         alert = msgspec.json.decode(line, type=Head)

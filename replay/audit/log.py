@@ -41,8 +41,12 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the archive has later data, and it is taken on trust that this was added after the run."""
     is_unfinished: bool = False
     """Whether the log ends before the replay does, as after an error."""
+    until: str = ""
+    """For a lake, the last entry that was checked, and its time."""
+    not_checked: str = ""
+    """The later entries of which a lake has only a part, and what it lacks."""
     failure: Exception | None = None
-    """What the user's code raised where the log ends, when it was run again."""
+    """What the user's code raised where the log ends, when it was run again; or that a lake ends far too early."""
 
 
 class Head(msgspec.Struct, frozen=True):

@@ -7,7 +7,7 @@ agents' decisions are rebuilt. docs/audit.md lists what is proven and what is ta
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -27,13 +27,19 @@ from quorum.storage.rundir import BOOK, RunDir
 
 
 def audit(
-    run_dir: Path, archive: Place | None = None, code: Sequence[Path] = (), *, archive_changed: bool = False
+    run_dir: Path,
+    archive: Place | None = None,
+    code: Sequence[Path] = (),
+    *,
+    archive_changed: bool = False,
+    on_progress: Callable[[int, int], None] = lambda _done, _total: None,
 ) -> Audited:
     """Audit a run. `archive` is the location of its market data, if that has moved since the replay.
 
     `code` are the user's copies of the book's strategy and risk file, which are then run again. Without them, the
     journal's targets are taken on trust, unless they come from a rule of the library. If they raise where the log of a
     failed replay ends, the result has that error. `archive_changed` trusts what the summary says about the archive.
+    For a live session, `on_progress` receives the number of entries done, and their total.
 
     Raises DivergedError at the first difference, StoppedError if an agent fails (again), and ArchiveError if the log
     cannot be read or was not kept in full.
@@ -59,5 +65,6 @@ def audit(
     allowed = AllowedCode(admitted(code))
     with ExitStack() as opened:
         if place is None or is_live:
-            return audit_live(run_dir, book, allowed, opened)
+            total = sum(counts.values())
+            return audit_live(run_dir, book, allowed, opened, lambda seq: on_progress(seq, total))
         return Repeated(run, book, allowed, replayed, place, counts, opened).audited(archive_changed=archive_changed)

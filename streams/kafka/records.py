@@ -10,18 +10,16 @@ from collections.abc import Sequence
 from logging import getLogger
 from typing import Any, NamedTuple, TypeVar, cast
 
-import msgspec
 from confluent_kafka import Message
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_bounds
-from quorum.schemas.codec import UNREADABLE, decode_own
+from quorum.schemas.codec import UNREADABLE, decode, decode_own
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import Headers
-from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import MOVED, Position, unpack
+from quorum.streams.kafka.wire import MOVED, Position, read_frame
 from quorum.streams.monitoring.logs import Repeats
 from quorum.streams.raw_records import EntryHead, read_head
 
@@ -71,7 +69,7 @@ def read_own(message: Message, kind: type[E]) -> E | None:
     if value is None:
         return None  # deletes a key of a compacted topic
     try:
-        event = decode_own(value)
+        event = _decoded(value)
         if not isinstance(event, StateSaved):  # a state may exceed the bound of its field
             check_bounds(event)
     except (*UNREADABLE, RefusedError):
@@ -80,15 +78,15 @@ def read_own(message: Message, kind: type[E]) -> E | None:
     return event if isinstance(event, kind) else None
 
 
-_read_position = msgspec.json.Decoder(Position).decode
+def _decoded(value: bytes) -> Event:
+    try:
+        return decode_own(value)
+    except UNREADABLE:  # a user's own executor or strategy may use any serializer that the sequencer accepts
+        return decode(value)
 
 
 class JournalRecord(NamedTuple):
-    """A record of the journal, from either client.
-
-    It counts only if headers and value agree as they do in a sequencer's: one line for each counted entry, books of
-    this partition only, and no entry beyond the position.
-    """
+    """A record of the journal, from either client."""
 
     partition: int
     offset: int
@@ -108,25 +106,12 @@ class JournalRecord(NamedTuple):
 
     def entries(self) -> list[Event] | None:
         """Return the entries; None if no sequencer wrote the record, or this version cannot read one of them."""
-        frame = self._read(decode_own)
+        frame = read_frame(self.partition, self.value, self.headers, decode_own)
         return None if frame is None else frame[1]
 
     def heads(self) -> tuple[Position, list[EntryHead]] | None:
         """Return the position and the entries' heads, whichever version wrote them; None if no sequencer did."""
-        return self._read(read_head)
-
-    def _read(self, read_line: Any) -> tuple[Position, list[Any]] | None:  # noqa: ANN401 - either decoder
-        headers, lines = dict(self.headers), unpack(self.value)
-        if headers.get("count") != b"%d" % len(lines):
-            return None
-        try:
-            position = _read_position(headers.get("position") or b"")
-            entries = [*map(read_line, lines)]
-        except UNREADABLE:
-            return None
-        seqs = position.seqs
-        is_placed = all(book and partition_of(book) == self.partition for book in seqs)
-        return (position, entries) if is_placed and all(0 < e.seq <= seqs.get(e.book, 0) for e in entries) else None
+        return read_frame(self.partition, self.value, self.headers, read_head)
 
 
 def entries_of(message: Message) -> list[Event]:

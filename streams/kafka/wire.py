@@ -7,14 +7,16 @@ the last record of a partition is all that a sequencer needs to resume.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Literal
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
 
 import msgspec
 
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.fields import Count, Name
 from quorum.schemas.topics import FILLS, PARTITIONS, TOPICS
 from quorum.schemas.wire import Headers
+from quorum.streams.kafka.settings import partition_of
 
 OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
@@ -26,12 +28,11 @@ It is empty on a fill that was copied back from the journal.
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
+SPREAD = frozenset(topic.name for topic in TOPICS if topic.is_spread)
+FOLLOWED = SPREAD | {topic.name for topic in TOPICS if topic.is_input}
+"""Topics that may have records in partitions that were added later. Only the cluster knows how many they have."""
 Place = tuple[str, int]
 """A topic, without the namespace, and a partition."""
-if TYPE_CHECKING:
-    _Partition = str
-else:  # a pattern would be matched for every input partition in every record of the journal
-    _Partition = Literal[tuple(map(str, range(max(PARTITIONS_OF.values()))))]
 
 
 class Position(msgspec.Struct, frozen=True):
@@ -39,7 +40,7 @@ class Position(msgspec.Struct, frozen=True):
 
     seqs: dict[Name, Count] = {}
     """Last position in each book's journal."""
-    offsets: dict[str, dict[_Partition, Count]] = {}
+    offsets: dict[str, dict[str, Count]] = {}
     """Next offset to read, by input topic and partition."""
     landmarks: dict[Name, tuple[str, ...]] = {}
     """By book, the ids of some records that `fills` must have: see `streams.journal.landmarks`."""
@@ -50,13 +51,37 @@ class Position(msgspec.Struct, frozen=True):
 
 
 def places_of(topics: Iterable[str]) -> list[Place]:
-    """Return every partition of some topics."""
+    """Return the partitions that topics are created with. To read a `FOLLOWED` one, use `current_places`."""
     return [(topic, n) for topic in topics for n in range(PARTITIONS_OF[topic])]
 
 
 def frame_headers(position: Position, count: int) -> Headers:
     """Return the headers of a journal record with `count` entries."""
     return [("type", b"frame"), ("count", b"%d" % count), ("position", msgspec.json.encode(position))]
+
+
+_read_position = msgspec.json.Decoder(Position).decode
+
+
+def read_frame(
+    partition: int, value: bytes, headers: Iterable[tuple[str, Any]], read_line: Callable[[bytes], Any]
+) -> tuple[Position, list[Any]] | None:
+    """Return the position and the entries of a journal record; None if it is unreadable or no sequencer wrote it.
+
+    In a sequencer's record, headers and value agree: one line for each counted entry, books of this partition only,
+    and no entry beyond the position.
+    """
+    named, lines = dict(headers), unpack(value)
+    if named.get("count") != b"%d" % len(lines):
+        return None
+    try:
+        position = _read_position(named.get("position") or b"")
+        entries = [*map(read_line, lines)]
+    except UNREADABLE:
+        return None
+    seqs = position.seqs
+    is_placed = all(book and partition_of(book) == partition for book in seqs)
+    return (position, entries) if is_placed and all(0 < e.seq <= seqs.get(e.book, 0) for e in entries) else None
 
 
 def pack(lines: Sequence[bytes]) -> bytes:

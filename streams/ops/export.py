@@ -7,12 +7,16 @@ and a news item may have the same id, and then so do the events derived from the
 
 from __future__ import annotations
 
+import sqlite3
+from collections.abc import Iterable, Iterator
+from contextlib import closing
 from itertools import chain, takewhile
 from operator import attrgetter
 from pathlib import Path
 
 import msgspec
 
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError, LogError
@@ -20,7 +24,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
-from quorum.streams.event_log import EventLog
+from quorum.streams.event_log import BookLog
 
 
 class Exported(msgspec.Struct, frozen=True):
@@ -34,15 +38,15 @@ class Exported(msgspec.Struct, frozen=True):
 
 
 def export(
-    event_log: EventLog, name: str, out: Path, *, book: Book | None = None, market_data: bool = True
+    event_log: BookLog, name: str, out: Path, *, book: Book | None = None, market_data: bool = True, last: int = 0
 ) -> Exported:
-    """Write `book.json` and `log/` with all that a book's desk has processed so far.
+    """Write `book.json` and `log/` up to the entry `last`, or with all that a book's desk has processed so far.
 
     The settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without
     `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Raises
     LogError if the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
     """
-    last = _processed(event_log, name)
+    last = last or _processed(event_log, name)
     entries = chain.from_iterable(event_log.journal(name))
     if (first := next(entries, None)) is None:
         raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
@@ -57,27 +61,34 @@ def export(
         if market_data or type(entry) not in MARKET_EVENTS:
             log.journal(entry)
     for topic in DERIVED_TOPICS:
-        seen: set[tuple[int, str, int]] = set()
         events = (each for each in event_log.events(topic, name) if each.seq <= last)
         # A desk may record its software for a book that has moved before that book's earlier settings are copied.
-        for event in sorted(events, key=attrgetter("seq")) if topic == BOOKS else events:
-            # A restored journal may give a number to an entry of another time.
-            if (identity := (event.seq, event.id, event.seq and event.observed_at)) in seen:
+        for event, is_repeat in _with_repeats(sorted(events, key=attrgetter("seq")) if topic == BOOKS else events):
+            if is_repeat:
                 duplicates += 1
                 continue
-            seen.add(identity)
             log.derived(event)
             derived += 1
             if isinstance(event, BookChanged):
                 book = book_of(event.settings)
     digest = log.close()
     if book is None:
-        raise LogError(f"{event_log.where} has no settings for book {name}")
+        raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
     return Exported(seq, derived, duplicates, digest)
 
 
-def _processed(event_log: EventLog, name: str) -> int:
+def _with_repeats(events: Iterable[Event]) -> Iterator[tuple[Event, bool]]:
+    """Yield each event, and whether it came before. SQLite moves a long history from memory to a temporary file."""
+    with closing(sqlite3.connect("")) as seen:
+        seen.execute("CREATE TABLE events (seq, id, at, PRIMARY KEY (seq, id, at)) WITHOUT ROWID")
+        for event in events:
+            # A restored journal may give a number to an entry of another time.
+            identity = event.seq, event.id, event.seq and event.observed_at
+            yield event, not seen.execute("INSERT OR IGNORE INTO events VALUES (?, ?, ?)", identity).rowcount
+
+
+def _processed(event_log: BookLog, name: str) -> int:
     """Return the last entry that the book's desk has processed. A restarted desk may report older ones again."""
     seqs = [each.seq for each in event_log.events(PROGRESS, name) if each.key == name]
     if seqs:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.replay.audit.live import _spans
+from quorum.replay.audit.live import spans_of
 from quorum.replay.code_version import Software
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.topics import BOOKS, SNAPSHOTS
@@ -43,4 +43,4 @@ def test_a_new_release_takes_over_150_000_trades(kafka: Kafka, tmp_path: Path, m
     (tmp_path / "log").mkdir()
     lines = [(message.value() or b"") + b"\n" for message in read_back(kafka, BOOKS, PARTITION, 0)]
     (tmp_path / "log" / "books.jsonl").write_bytes(b"".join(lines))
-    assert [span.began for span in _spans(RunDir(tmp_path))] == [b"", handed_over]
+    assert [span.began for span in spans_of(RunDir(tmp_path))] == [b"", handed_over]

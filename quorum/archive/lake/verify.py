@@ -82,6 +82,29 @@ def verify(
     )
 
 
+def verify_partitions(
+    store: Store, wanted: Mapping[str, int | None], progress: Callable[[int, int], None]
+) -> tuple[list[Partition], list[Fault]]:
+    """Like `verify`, for one partition of each topic, or all of them for None. The lake need not have these topics."""
+    faults: list[Fault] = []
+    stored = [
+        name
+        for topic, partition in wanted.items()
+        for name in _listed(store, [topic])
+        if (found := _SEGMENT.search(name)) and partition in (None, int(found[1]))
+    ]
+    chains = [
+        read_settled(store, topic, int(name), faults)
+        for topic, partition in wanted.items()
+        for name in store.folders(f"manifests/{topic}/")
+        if name.isdecimal() and partition in (None, int(name))
+    ]
+    _check_listing(store, chains, stored, faults)
+    with threads(THREADS) as pool:
+        _check_files(store, chains, pool, progress, faults)
+    return chains, faults
+
+
 @contextmanager
 def threads(count: int) -> Iterator[ThreadPoolExecutor]:
     """Yield a thread pool that starts no further tasks after an error or an interrupt."""
@@ -135,9 +158,10 @@ def _check_files(
     files = [each for chain in chains for each in chain.files.values()]
     total, done = sum(file.bytes for file, _ in files), 0
     faulty: dict[str, Fault] = {}
-    for (file, _), found in zip(files, pool.map(lambda each: _file_fault(store, *each), files), strict=True):
-        if found:
-            faulty[file.name] = found
+    reasons = pool.map(lambda each: file_fault(each[0], store.get(each[0].name)), files)
+    for (file, segment), reason in zip(files, reasons, strict=True):
+        if reason:
+            faulty[file.name] = Fault(segment, reason)
         done += file.bytes
         progress(done, total)
     for chain in chains:
@@ -146,15 +170,15 @@ def _check_files(
             faults += [faulty[name] for name in names - merged_since]
 
 
-def _file_fault(store: Store, file: File, segment: str) -> Fault | None:
-    data = store.get(file.name)
+def file_fault(file: File, data: bytes | None) -> str:
+    """Return how the content of a file differs from its description, or an empty string."""
     if data is None:
-        return Fault(segment, f"{file.name} is missing")
+        return f"{file.name} is missing"
     if len(data) != file.bytes:
-        return Fault(segment, f"{file.name} has {len(data):,} bytes, not {file.bytes:,}")
+        return f"{file.name} has {len(data):,} bytes, not {file.bytes:,}"
     if sha256(data).hexdigest() != file.sha256:
-        return Fault(segment, f"{file.name} was changed: its SHA-256 differs")
-    return None
+        return f"{file.name} was changed: its SHA-256 differs"
+    return ""
 
 
 def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:

@@ -55,11 +55,9 @@ OFFSET = "offset"
 """Column of a lake with the offset of a record in its partition."""
 EVENTS_KIND = "events"
 """Kind of a lake's journals and dead letters: files of whole events that are not part of an archive."""
-WRITTEN_MS = "timestamp_ms"
-"""Column with the time at which Kafka received a record; 0 if unknown."""
-COLUMNS = SCHEMAS | {EVENTS_KIND: EVENTS.append(pa.field(WRITTEN_MS, pa.int64()))}
+COLUMNS = SCHEMAS | {EVENTS_KIND: EVENTS}
 EVENT_ROWS = 4_096
-OPTIONAL = {WRITTEN_MS: 0, "author": "", "followers": 0, "retweets": 0, "is_retweet": False, "url": ""}
+OPTIONAL = {"author": "", "followers": 0, "retweets": 0, "is_retweet": False, "url": ""}
 """Columns that a file may omit, with their default values."""
 
 

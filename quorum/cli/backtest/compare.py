@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, refuse_options
-from quorum.cli.printing import print_caveats, print_json, print_table, say
+from quorum.cli.options import AsJson, LakeBook, refuse_options
+from quorum.cli.printing import print_caveats, print_json, print_table, say, tell
 from quorum.runtime.garbage_collection import gc_paused
 
 if TYPE_CHECKING:
@@ -19,8 +19,9 @@ if TYPE_CHECKING:
 
 def compare(
     ctx: typer.Context,
-    run: Annotated[Path, typer.Argument(metavar="RUN", help="Folder of a run.")],
-    other: Annotated[Path | None, typer.Argument(metavar="[OTHER]", help="Folder of another run.")] = None,
+    run: Annotated[str, typer.Argument(metavar="RUN|LAKE", help="Folder of a run, or a lake with a live session.")],
+    other: Annotated[str | None, typer.Argument(metavar="[OTHER]", help="Another run or lake.")] = None,
+    book: LakeBook = "",
     benchmark: Annotated[
         str | None,
         typer.Option(help="Give alpha and beta against an instrument of the book, a run, or a CSV file of prices."),
@@ -39,8 +40,8 @@ def compare(
 
     Two runs: the settings and metrics that differ, and the first event that does. Nothing is replayed.
 
-    A live run alone, from `quorum books export`: replays lead from its backtest to the session, one change at a time:
-    data, decisions, latency, fees, fills. The parts add up exactly. No paid model is called.
+    A live run alone, from a lake or `quorum books export`: replays lead from its backtest to the session, one change at
+    a time: data, decisions, latency, fees, fills. The parts add up exactly. No paid model is called.
 
     Example: quorum compare runs/btc runs/pair
 
@@ -48,16 +49,23 @@ def compare(
 
     Example: quorum compare runs/live --archive archive --html gap.html
     """
+    from quorum.streams.lake.source import open_source, open_sources
+
     if benchmark is not None:
         refuse_options(ctx, "a benchmark", "other", "archive", "code", "html")
-        _compare_with_benchmark(run, benchmark, as_json)
+        with open_source(run, book) as opened:
+            _compare_with_benchmark(opened.folder, benchmark, as_json)
     elif other is None:
         from quorum.cli.backtest.compare_live import compare_with_backtest
 
-        compare_with_backtest(run, archive, code or [], html, as_json)
+        with open_source(run, book, measured=False) as (folder, session):
+            if session:
+                tell(session.sentence)
+            compare_with_backtest(folder, archive, code or [], html, as_json)
     else:
         refuse_options(ctx, "two runs", "archive", "code", "html")
-        _compare_runs(run, other, as_json)
+        with open_sources([run, other], book) as (a, b):
+            _compare_runs(a, b, f"A: {run}\nB: {other}", as_json)
 
 
 def _compare_with_benchmark(folder: Path, benchmark: str, as_json: bool) -> None:
@@ -78,7 +86,7 @@ def _compare_with_benchmark(folder: Path, benchmark: str, as_json: bool) -> None
     print_caveats(run.caveats)
 
 
-def _compare_runs(a: Path, b: Path, as_json: bool) -> None:
+def _compare_runs(a: Path, b: Path, heading: str, as_json: bool) -> None:
     from quorum.replay.difference.comparison import PAGE, compare_runs
 
     with gc_paused():
@@ -86,7 +94,7 @@ def _compare_runs(a: Path, b: Path, as_json: bool) -> None:
     if as_json:
         print_json(compared)
     else:
-        say(f"A: {a}\nB: {b}")
+        say(heading)
         print_comparison(compared)
 
 

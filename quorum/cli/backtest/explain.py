@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, refuse_options
+from quorum.cli.options import AsJson, LakeBook, refuse_options
 from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
 from quorum.display.choices import one_of
 from quorum.schemas.errors import BookError, QuorumError
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
     from quorum.research.luck.verdict import Verdict
+    from quorum.streams.lake.session import Session
 
 BAR_CHARS = 10
 _BY = typer.Option(help="Only this table: source, model, instrument, regime, side, holding or hour. Repeatable.")
@@ -28,7 +29,8 @@ _SILENT = typer.Option(metavar="VOTER", help="With --orders: another voter that 
 
 def explain(
     ctx: typer.Context,
-    folder: Annotated[Path, typer.Argument(metavar="RUN|SWEEP", help="Folder of a run, or of a sweep.")],
+    source: Annotated[str, typer.Argument(metavar="RUN|SWEEP|LAKE", help="A run, a sweep, or a live session's lake.")],
+    book: LakeBook = "",
     by: Annotated[list[str] | None, _BY] = None,
     other_trials: Annotated[int, typer.Option(help="Tries on this data that Quorum has not logged.")] = 0,
     frictions: Annotated[bool, typer.Option(help="Replay the run to see what each friction took.")] = True,
@@ -62,7 +64,12 @@ def explain(
     """
     from quorum.research.luck.choice import read_choice
     from quorum.storage.rundir import BOOK
+    from quorum.streams.lake.source import open_source
 
+    folder, session = ctx.with_resource(open_source(source, book))
+    if session:
+        mode = "a live session, whose fills no replay can change"
+        refuse_options(ctx, mode, "voters", "orders", "code", "archive")
     if orders:
         refuse_options(ctx, "--orders", "by", "other_trials", "frictions", "code", "workers", "keep")
         _print_orders(folder, orders, silent or [], archive, as_json)
@@ -81,7 +88,7 @@ def explain(
     verdict = choice.verdict(other_trials)
     profit = _attribution(folder, by) if is_run else None
     earned = _earnings(folder, archive, workers, keep) if voters else None
-    steps, obstacle = _frictions(folder, archive, code or []) if frictions else (None, None)
+    steps, obstacle = _frictions(folder, session, archive, code or []) if frictions else (None, None)
     if as_json:
         tables = {"frictions": steps, "why_no_frictions": obstacle, "profit": profit, "voters": earned}
         print_json({"judged": choice.chosen.name, **tables, "luck": verdict})
@@ -94,7 +101,9 @@ def explain(
     _print_luck(verdict, choice.chosen.name, profit.notes if profit else [])
 
 
-def _frictions(run: Path, archive: str | None, code: list[Path]) -> tuple[Frictions | None, str | None]:
+def _frictions(
+    run: Path, session: Session | None, archive: str | None, code: list[Path]
+) -> tuple[Frictions | None, str | None]:
     """Return the frictions, or else why the run cannot be replayed. The other tables need only its log."""
     from quorum.connectors.files.consent import admitted
     from quorum.connectors.store.protocol import place_of
@@ -104,6 +113,9 @@ def _frictions(run: Path, archive: str | None, code: list[Path]) -> tuple[Fricti
     from quorum.strategies.host.loading import is_function
     from quorum.strategies.runtime import UntrustedError
 
+    if session:
+        command = f"quorum compare {session.lake.where} --book {session.lake.book}"
+        return None, f"this is a live session; `{command}` shows what it lost against its backtest"
     named = admitted(code)
     try:
         with counted_progress("replays") as on_progress, redirect_stdout(sys.stderr):  # a strategy may print

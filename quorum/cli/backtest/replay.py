@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from quorum.cli.live_connection import cluster
-from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, Yes, refuse_options
+from quorum.cli.options import Archive, AsJson, Cassette, End, LakeBook, Overrides, Start, Verdicts, Yes, refuse_options
 from quorum.cli.printing import print_json, say
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
@@ -16,6 +17,7 @@ from quorum.schemas.errors import BookError
 from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
+    from quorum.replay.audit.log import Audited
     from quorum.replay.settings import Settings
     from quorum.schemas.book.book import Book
 
@@ -27,8 +29,7 @@ _LOG = typer.Option(
     help="decisions: omit questions and answers; none: no log, no report. Only full logs can be audited."
 )
 _ENGINE = typer.Option(
-    help="kafka: rehearse on Kafka with the live components, on separate topics and without a report; "
-    "journal: repeat the book's live session from the lake that --archive names."
+    help="kafka: rehearse on Kafka with the live components, on separate topics and without a report."
 )
 _WITHOUT = typer.Option(metavar="VOTER", help="For a RUN: voter or candidate to leave out. Repeatable.")
 _WITH = typer.Option("--with", metavar="VOTER", help="For a RUN: built-in voter, or model of the book, to add.")
@@ -36,7 +37,10 @@ _WITH = typer.Option("--with", metavar="VOTER", help="For a RUN: built-in voter,
 
 def replay(
     ctx: typer.Context,
-    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|RUN", help="Book to backtest, or a run to change.")],
+    source: Annotated[
+        str,
+        typer.Argument(metavar="BOOK.yaml|RUN|LAKE", help="Book to backtest, or a run or a live session to change."),
+    ],
     overrides: Overrides = None,
     archive: Archive = None,
     start: Start = None,
@@ -49,10 +53,11 @@ def replay(
     report: Annotated[bool, typer.Option(help="Write report.html.")] = True,
     log: Annotated[Literal["full", "decisions", "none"], _LOG] = "full",
     as_json: AsJson = False,
-    engine: Annotated[Literal["local", "kafka", "journal"], _ENGINE] = "local",
+    engine: Annotated[Literal["local", "kafka"], _ENGINE] = "local",
     without: Annotated[list[str] | None, _WITHOUT] = None,
     added: Annotated[list[str] | None, _WITH] = None,
     rule: Annotated[str | None, typer.Option(help="For a RUN: another rule, built in or a .py file.")] = None,
+    name: LakeBook = "",
     yes: Yes = False,
 ) -> None:
     """Backtest a book, or repeat a run with a change.
@@ -62,34 +67,36 @@ def replay(
     answers, you see their price and confirm it before any model is asked.
 
     A run is repeated on its own period, data and recorded answers, and shown beside the original. No paid model is
-    called: a question without a recorded answer goes unanswered, unless it is for a built-in voter.
+    called: a question without a recorded answer goes unanswered, unless it is for a built-in voter. A live session
+    in a LAKE is backtested twice, with and without the change.
 
     Example: quorum replay examples/btc.yaml --from 2024-01-02 --set risk.order_pct=5
 
     Example: quorum replay runs/btc --set venue.taker_bps=10 --without textblob
     """
-    if book.is_dir():
-        from quorum.cli.backtest.whatif import what_if
+    from quorum.connectors.store.protocol import S3_PREFIX
+
+    if (book := Path(source)).is_dir() or source.startswith(S3_PREFIX):
+        from quorum.cli.backtest.whatif import open_original, what_if
 
         refuse_options(ctx, "a run, which is repeated as it was made", *_OF_A_BOOK)
-        what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json, force=force)
+        with open_original(source, name, archive) as original:
+            what_if(original, overrides or [], without or [], added or [], rule, out, as_json, force=force)
         return
+    refuse_options(ctx, "the file of a book", "name")
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     with gc_paused(is_lasting=True):
         from msgspec.structs import replace
 
         from quorum.cli.backtest.replay_summary import run_replay
         from quorum.replay.settings import Settings
-        from quorum.schemas.book.book import ReplaySettings
         from quorum.storage.book.files import cassette_of, load_book, run_folder
 
         span, read = parse_span(start, end), load_book(book, overrides, archive)
         folder, pace = out or run_folder(read, book, overrides), parse_speed(speed)
         own = None if cassette or verdicts or engine != "local" else cassette_of(read, book)
         output = {"out": folder, "speed": pace, "report": report, "log": log}
-        # A live session has its own period and answers.
-        defaults = replace(read, replay=ReplaySettings()) if engine == "journal" else read
-        settings = Settings.of(defaults, book, archive, span, verdicts, cassette=cassette or own, **output)
+        settings = Settings.of(read, book, archive, span, verdicts, cassette=cassette or own, **output)
     _check_engine(engine, settings)
     if out and not force:
         settings.check_replaceable(read)
@@ -97,7 +104,7 @@ def replay(
         from quorum.cli.model_spending import confirm_recording
 
         settings = replace(settings, confirmed_usd=confirm_recording(read, settings, own, yes=yes))
-    {"local": run_replay, "kafka": _rehearse, "journal": _replay_session}[engine](read, settings, as_json)
+    {"local": run_replay, "kafka": _rehearse}[engine](read, settings, as_json)
 
 
 def _check_engine(engine: str, settings: Settings) -> None:
@@ -108,8 +115,6 @@ def _check_engine(engine: str, settings: Settings) -> None:
         raise BookError(
             "--engine kafka asks no models; use `quorum models record`, then pass the cassette as --verdicts"
         )
-    if engine == "journal" and (settings.speed or settings.verdicts):
-        raise BookError("--engine journal uses the session's own timing and answers; omit --speed and --verdicts")
 
 
 def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
@@ -130,20 +135,10 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
         raise typer.Exit(INTERRUPTED)
 
 
-def _replay_session(book: Book, settings: Settings, as_json: bool) -> None:
-    """Replay a live session from a lake and print the result."""
-    from quorum.cli.backtest.replay_summary import print_result
-    from quorum.replay.progress import replay_progress
-    from quorum.streams.lake.session import Session
-    from quorum.streams.shutdown import stop_on_signal
-
-    with stop_on_signal() as stopping, replay_progress() as on_progress:
-        summary = Session(book, settings).run(on_progress, stopping)
-    print_result(summary, settings, as_json)
-
-
 def audit(
-    run: Annotated[Path, typer.Argument(metavar="RUN", help="Folder of the run.")],
+    ctx: typer.Context,
+    run: Annotated[str, typer.Argument(metavar="RUN|LAKE", help="Folder of the run, or a lake with a live session.")],
+    book: LakeBook = "",
     archive: Annotated[str | None, typer.Option(help="The run's archive, if it has moved.")] = None,
     code: Annotated[
         list[Path] | None,
@@ -162,34 +157,54 @@ def audit(
     the journal; with --code it runs again, and must state the same ones. Exits 1 at the first difference, and 4 if the
     desk failed in the run and fails again, or if your code raises an exception.
 
+    A LAKE is a folder or s3://BUCKET/PREFIX, and needs no broker. The audit names the last entry of which it has all
+    events. It exits 1 if a file of the book is damaged, or if a topic ends over 15 minutes before the others.
+
     Example: quorum audit runs/btc
+
+    Example: quorum audit s3://bucket/lake --book btc
 
     Example: quorum audit runs/rsi --code rsi.py
     """
     from quorum.connectors.store.protocol import place_of
+    from quorum.display.console import staged_progress
     from quorum.replay.audit.run import audit as repeat
     from quorum.storage.rundir import open_run
+    from quorum.streams.lake.source import is_lake, open_source
 
-    root = open_run(run).root
-    with gc_paused():
-        audited = repeat(
-            root, None if archive is None else place_of(archive), code or (), archive_changed=archive_changed
-        )
+    if is_lake(run):
+        refuse_options(ctx, "a lake, whose journal has the market data", "archive", "archive_changed")
+    place = None if archive is None else place_of(archive)
+    with open_source(run, book, measured=False) as (folder, session):
+        root = open_run(folder).root
+        with gc_paused(), staged_progress() as show:
+            on_progress = partial(show, "rebuilding")
+            audited = repeat(root, place, code or (), archive_changed=archive_changed, on_progress=on_progress)
+    if session:
+        audited = session.qualify(audited)
+    _print_audit(run, audited)
+    if audited.failure:
+        raise audited.failure
+
+
+def _print_audit(run: str, audited: Audited) -> None:
     market = f"{audited.market_events:,} market events and " if audited.market_events else ""
     early = "; the run ends before its archive does" if audited.ends_early else ""
     if audited.is_unfinished:
         early = "; the run did not finish" + (
             ", and its code fails again where the log ends" if audited.failure else ""
         )
+    equal = "equal" if audited.not_checked else "every byte equal"
+    until = f" up to {audited.until}" if audited.until else ""
     say(
         f"{run}: {audited.derived_events:,} derived events rebuilt from {market}{audited.journal_entries:,} journal"
-        f" entries, every byte equal{early}"
+        f" entries, {equal}{until}{early}"
     )
+    if audited.not_checked:
+        say(f"not checked: {audited.not_checked}")
     for title, lines in (("proven", audited.proven), ("taken on trust", audited.trusted)):
         single_lines = (" ".join(line.splitlines()) for line in lines)  # an archive's name may span several lines
         say(f"{title}:", *(f"  - {line}" for line in single_lines))
-    if audited.failure:
-        raise audited.failure
 
 
 def parse_speed(text: str) -> float | None:

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.archive.reader.files import Place
 from quorum.cli.backtest.compare import print_comparison
 from quorum.cli.backtest.replay_summary import completed
 from quorum.cli.printing import print_json, say
@@ -15,33 +19,78 @@ from quorum.connectors.store.protocol import place_of
 from quorum.replay.difference.changes import Change, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
+from quorum.replay.settings import Settings
 from quorum.reports.pages.compare import Finished
 from quorum.runtime.garbage_collection import gc_paused
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.topics import BOOKS
 from quorum.storage.book.files import named_code, require_checked
 from quorum.storage.book.overrides import assignments
+from quorum.storage.rundir import RunDir
 from quorum.strategies.runtime import UntrustedError, check_code
+from quorum.streams.lake.source import open_source
+
+
+class Original(NamedTuple):
+    """The run that a what-if changes."""
+
+    folder: Path
+    label: str
+    archive: Place | None
+    """None for the archive that the run names."""
+
+
+@contextmanager
+def open_original(source: str, book: str, archive: str | None) -> Iterator[Original]:
+    """Yield a run, or the backtest of a session in a lake. Beside real fills, the effect of a change would not show."""
+    with open_source(source, book, measured=False) as (folder, session):
+        if session is None:
+            yield Original(folder, str(folder), place_of(archive) if archive else None)
+            return
+        if not (archive or session.lake.is_archive):
+            raise BookError(f"{source}: a lake of `quorum paper` cannot be backtested; name market data with --archive")
+        *_, newest = (run := RunDir(folder)).events(BOOKS, BookChanged)
+        settings, place = book_of(newest.settings), place_of(archive or source)
+        require_checked(settings, folder)
+        check_code(settings)
+        with TemporaryDirectory(prefix="quorum-backtest-") as scratch:
+            inputs = Settings(
+                archive=place,
+                start_ns=next(run.events(BOOKS, BookChanged)).observed_at,
+                end_ns=session.extent.last.at + 1,
+                verdicts=folder,
+                repeats_verdicts=True,
+                passages=folder,
+                out=Path(scratch),
+                report=False,
+            )
+            completed(settings, inputs)
+            label = (
+                f"a backtest of {settings.name} in {source}: newest settings, simulated fills, no operator's commands"
+            )
+            yield Original(inputs.out, label, place)
 
 
 def what_if(
-    run: Path,
+    of: Original,
     settings: list[str],
     without: list[str],
     added: list[str],
     rule: str | None,
-    archive: str | None,
     out: Path | None,
     as_json: bool,
     *,
     force: bool,
 ) -> None:
     """Repeat a run with a change, and print it beside the original. The new run is kept only if `out` is given."""
+    run, label, archive = of
     original = Finished.read(run)
     require_checked(original.book, run)
     book = _book(original.book, settings, without, added, rule)
     with gc_paused(), TemporaryDirectory(prefix="quorum-what-if-") as scratch:
-        inputs = same_inputs(original, out or Path(scratch), place_of(archive) if archive else None)
+        inputs = same_inputs(original, out or Path(scratch), archive)
         if not force:
             inputs.check_replaceable(book)
         completed(book, replace(inputs, report=out is not None))
@@ -49,7 +98,7 @@ def what_if(
     if as_json:
         print_json({"answers": answers, "comparison": compared})
         return
-    say(f"A: {run}\nB: {out or 'the what-if; --out FOLDER keeps it'}")
+    say(f"A: {label}\nB: {out or 'the what-if; --out FOLDER keeps it'}")
     print_comparison(compared)
     for each in answers:
         say(

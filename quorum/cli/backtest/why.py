@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.live_connection import live_logs
-from quorum.cli.options import AsJson, Overrides, refuse_options
+from quorum.cli.options import AsJson, LakeBook, Overrides, refuse_options
 from quorum.cli.printing import say
 from quorum.display.output import printable
 from quorum.schemas.errors import ArchiveError, DivergedError
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 _LIKE_AN_ID = re.compile(r"(?=.*\d)[0-9a-f]{4,}")
 _TARGET = typer.Argument(
-    metavar="ID|BOOK", help="An order's or a verdict's id, or a prefix; or a BOOK.yaml, a run or a live book's name."
+    metavar="ID|BOOK", help="An order's or a verdict's id, or a prefix; or a BOOK.yaml, run, lake or live book's name."
 )
 _SINCE = typer.Option("--from", metavar="TIME", help="List misses from here. Default: a day back, or a whole run.")
 _ARCHIVE = typer.Option(help="A BOOK.yaml's data, or the events that a verdict cites. Default: their own archive.")
@@ -32,7 +32,8 @@ _ARCHIVE = typer.Option(help="A BOOK.yaml's data, or the events that a verdict c
 def why(
     ctx: typer.Context,
     target: Annotated[str, _TARGET],
-    run: Annotated[Path | None, typer.Option("--run", metavar="RUN", help="Find the id in this run.")] = None,
+    source: Annotated[str, typer.Option("--run", metavar="RUN|LAKE", help="Find the id in this run or session.")] = "",
+    book: LakeBook = "",
     lake: Annotated[str, typer.Option(metavar="PLACE", help="Find a verdict in this lake.")] = "",
     live: Annotated[bool, typer.Option("--live", help="Find a verdict in Kafka, newest records first.")] = False,
     cassette: Annotated[Path | None, typer.Option(help="Folder with a verdict's recorded model calls.")] = None,
@@ -57,14 +58,21 @@ def why(
 
     Example: quorum why examples/btc.yaml --at 2024-01-03T12:00
     """
-    if run is not None or lake or live or (_LIKE_AN_ID.fullmatch(target) and not Path(target).exists()):
+    from quorum.streams.lake.source import is_lake, open_source
+
+    if not is_lake(source or target):
+        refuse_options(ctx, "anything but a session in a lake", "book")
+    if source or lake or live or (_LIKE_AN_ID.fullmatch(target) and not Path(target).exists()):
         refuse_options(ctx, "an id", "at", "since", "each", "overrides")
+        run = ctx.with_resource(open_source(source, book, measured=False)).folder if source else None
         _explain_id(ctx, target, *_place(run, lake, live, cassette, archive), run, as_json)
         return
     from quorum.cli.backtest.why_not import answer
     from quorum.reports.explain.text import why_not_lines
 
     refuse_options(ctx, "a book", "cassette")
+    if is_lake(target):
+        target = str(ctx.with_resource(open_source(target, book)).folder)
     found = answer(target, *parse_span(since, at, ("--from", "--at")), archive, overrides, each=each)
     _write(found, as_json, why_not_lines(found))
 

@@ -67,6 +67,7 @@ def apply(
     registry = loaded_registry(event_log)
     if not edits and (lost := lost_books(event_log, registry, books)):
         raise BookError(f"{lost[0]} cannot be changed yet: {LOST_SETTINGS}")
+    event_log.admit(registry.unknown(books))
     starts = starts_of(event_log, registry, books) if edits else []
     changed = edits_of(event_log, registry, starts) if edits else changes_of(event_log, registry, books)
     if dry_run:
@@ -176,6 +177,7 @@ def backup(
 def export(
     book: BookName,
     out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
+    lake: Annotated[str, typer.Option(metavar="PLACE", help="Read this lake instead; it needs no broker.")] = "",
 ) -> None:
     """Write a live book's log to a folder, for `quorum audit`.
 
@@ -185,10 +187,18 @@ def export(
     from quorum.streams.journal.registry import loaded_registry
     from quorum.streams.ops.export import export as write
 
-    event_log = log_of(book)
-    loaded_registry(event_log)  # fails before the folder is replaced if the log cannot be read
-    with new_run(out) as folder:
-        done = write(event_log, book, folder)
+    if lake:
+        from quorum.streams.lake.session import read_session
+
+        with new_run(out) as folder:
+            session = read_session(lake, book, folder)
+        done = session.exported
+        say(session.sentence)
+    else:
+        event_log = log_of(book)
+        loaded_registry(event_log)  # fails before the folder is replaced if the log cannot be read
+        with new_run(out) as folder:
+            done = write(event_log, book, folder)
     say(
         f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
         f" ({done.duplicates:,} duplicates ignored), log_sha256 {done.log_sha256}"

@@ -260,12 +260,6 @@ def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str
             f"The archive has too few bars before {formats.moment(start)} UTC, so the averages were still warming up;"
             " start later, or import earlier data."
         )
-    if facts.get("is_cut_off"):
-        count = f" {book.features.ema_slow:,}" if isinstance(book.strategy.rule, str) else ""
-        yield (
-            f"The averages start at {formats.moment(start)} UTC, without the archive's earlier bars: the first"
-            f"{count} bars only warm them up."
-        )
 
 
 def of_series(ended: Mapping[str, int]) -> Iterator[str]:
@@ -360,14 +354,14 @@ def of_held_texts(texts: TextRecord | None) -> Iterator[str]:
 
 
 def of_lake(facts: Mapping[str, object]) -> Iterator[str]:
-    """Yield how a replay of a lake differs from the live session, and which records both left out."""
+    """Yield whether a run is a lake's live session or a replay of its market, and which records both left out."""
     if facts.get("has_session"):
         yield (
             "The lake contains this book's live session, which read its inputs as they arrived and by its own clock, so"
-            " some decisions differ; --engine journal replays the session's own inputs."
+            " some decisions differ; `quorum compare LAKE --archive LAKE` shows which, and why."
         )
-    if isinstance(difference := facts.get("live"), str):
-        yield difference
+    if isinstance(origin := facts.get("session"), str):
+        yield origin
     counts = facts.get("refused")
     if isinstance(counts, dict):
         listed = ", ".join(f"{count:,} {reason.replace('_', ' ')}" for reason, count in counts.items())

@@ -44,7 +44,7 @@ NO_VOTES = "This run logged only its decisions. Replay it with --log full to see
 class _Facts(msgspec.Struct):
     market_events: int
     journal_entries: int
-    archive: list[Input]
+    archive: list[Input] = []
     warm_up: WarmUp | None = None
 
 
@@ -71,7 +71,10 @@ def read_timeline(folder: Path) -> Timeline:
         if not matches_sums(folder):
             timeline.caveats.append(CHANGED)
         add_events(timeline, events)
-        if not timeline.market and (why_not := _add_archived(timeline, run, entries)):
+        if timeline.market:  # a live session, which has a summary if it was read from a lake
+            with suppress(OSError, *UNREADABLE):
+                timeline.caveats += msgspec.json.decode((folder / SUMMARY).read_bytes(), type=_Summary).caveats
+        elif why_not := _add_archived(timeline, run, entries):
             timeline.caveats.append(SAMPLED.format(why_not))
             _add_sampled(timeline, run, events)
         with suppress(ArchiveError):  # a run that failed has none

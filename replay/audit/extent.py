@@ -1,0 +1,106 @@
+"""Finds how far the log of a live session is complete, if each of its topics was copied up to another moment.
+
+A quiet topic looks like one that was cut off. Only the desk can tell them apart, so it decides on the journal again,
+up to the first event that lies beyond the end of its topic. Nothing is compared here: that is left to the audit.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from quorum.agents.running import RunningBook
+from quorum.connectors.files.size_limits import file_lines
+from quorum.display.formats import moment
+from quorum.replay.audit.live import is_report, read_journal, spans_of
+from quorum.replay.audit.log import Head
+from quorum.replay.code_version import this_software
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL
+from quorum.storage.rundir import LOG, RunDir
+
+MAX_LAG_MIN = 15
+"""Time by which a topic of a healthy lake may end before another. From then on, an alert says that it is behind."""
+
+
+class Point(NamedTuple):
+    """A journal entry, and its time in ns."""
+
+    seq: int = 0
+    at: int = 0
+
+    def __str__(self) -> str:
+        return f"entry {self.seq:,} ({moment(self.at)} UTC)"
+
+
+class Extent(NamedTuple):
+    """The part of a log that has every journal entry and all events that follow from them."""
+
+    last: Point
+    rest: str = ""
+    """Which later entries the log knows of, and why they are left out; empty if there are none."""
+    is_overdue: bool = False
+    """Whether the desk had gone on for over `MAX_LAG_MIN` after what is missing."""
+
+
+def extent_of(run: RunDir, entries: int, progress: Event | None, on_entry: Callable[[int], None]) -> Extent:
+    """Return how far a log with this many journal entries is complete. `progress` is the desk's last report."""
+    ends = {topic: _end_of(run, topic) for topic in DERIVED_TOPICS}
+    reported = Point(progress.seq, progress.observed_at) if progress else Point()
+    reached, last = max(reported, *(point for point, _ in ends.values())), Point()
+    overdue_before = reached.at - MAX_LAG_MIN * NS_PER_MIN
+
+    def lacks(topic: str, seq: int, count: int) -> bool:
+        return (seq, count) > (ends[topic][0].seq, ends[topic][1])
+
+    for entry, events, is_own in _decisions(run):
+        on_entry(entry.seq)
+        is_overdue, why = entry.observed_at < overdue_before, ""
+        if events is None and entry.seq > reached.seq:
+            why = f"the desk cannot process entry {entry.seq:,}"
+        elif events and (is_own or not is_overdue):  # another release may never have emitted them
+            counts = Counter(TOPIC_OF[type(event)] for event in events)
+            if short := [f"`{topic}`" for topic, count in counts.items() if lacks(topic, entry.seq, count)]:
+                why = f"the lake's copy of {' and '.join(short)} ends before the events of entry {entry.seq:,}"
+        if why:
+            return Extent(last, f"entries {entry.seq:,} to {max(entries, reached.seq):,}, because {why}", is_overdue)
+        last = Point(entry.seq, entry.observed_at)
+    if reached.seq <= last.seq:
+        return Extent(last)
+    rest = f"entries {last.seq + 1:,} to {reached.seq:,}, because the lake's copy of `{JOURNAL}` ends before them"
+    return Extent(last, rest, last.at < overdue_before)
+
+
+def _end_of(run: RunDir, topic: str) -> tuple[Point, int]:
+    """Return the last entry of which a topic has events of the agents, and their number."""
+    last, count, read = Point(), 0, msgspec.json.Decoder(Head).decode
+    for line in file_lines(run.root / LOG / f"{topic}.jsonl"):
+        head = read(line)
+        if head.seq >= last.seq and head.type != SoftwareChanged.__name__ and not is_report(line):
+            last, count = Point(head.seq, head.observed_at), count + 1 if head.seq == last.seq else 1
+    return last, count
+
+
+def _decisions(run: RunDir) -> Iterator[tuple[Event, list[Event] | None, bool]]:
+    """Yield each entry, its events, and whether this release decided on it live.
+
+    After a failure, the events are None until the state that was saved at the next upgrade.
+    """
+    spans, running = {span.first: span for span in spans_of(run)}, RunningBook(run.book().name)
+    is_own, has_failed = True, False
+    for entry in read_journal(run.root / LOG / f"{JOURNAL}.jsonl"):
+        try:
+            if span := spans.get(entry.seq):
+                is_own, has_failed = span.software in (None, this_software()), False
+                if span.began:
+                    running.restore(span.began)
+            events = None if has_failed else running.process(entry)
+        except (QuorumError, msgspec.MsgspecError, ValueError, TypeError, LookupError):  # the audit reports it
+            events, has_failed = None, True
+        yield entry, events, is_own

@@ -1,0 +1,228 @@
+"""A book's log as a lake has it, read without a broker. There is one class for each layout of a lake.
+
+Opening a log checks its files against their manifests, and fixes where it ends, so an archiver may go on writing.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import NoReturn
+
+from quorum.archive.lake.chain_elements import File, Manifest, digest_of, read_link
+from quorum.archive.lake.chains import Partition
+from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
+from quorum.archive.lake.layout import read_file, values_of
+from quorum.archive.lake.records import segments_of
+from quorum.archive.lake.verify import file_fault, verify_partitions
+from quorum.connectors.store.opening import open_store
+from quorum.connectors.store.protocol import Store
+from quorum.schemas.base import Event
+from quorum.schemas.checks import check_bounds
+from quorum.schemas.codec import UNREADABLE, decode_own, encode
+from quorum.schemas.errors import DivergedError, RefusedError, StoreError
+from quorum.schemas.fields import BOOK_NAME
+from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS, FileLog
+from quorum.streams.embedded import parts
+from quorum.streams.event_log import BookLog
+from quorum.streams.kafka.settings import partition_of
+from quorum.streams.kafka.wire import BY_BOOK, read_frame
+
+OnProgress = Callable[[str, int, int], None]
+"""Receives the name of a step, the amount done and the total."""
+CHECKING, READING = "checking the lake's files", "reading the lake"
+_CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, CONTROL, FILLS, PAPER_FILLS
+
+
+class LakeLog(BookLog):
+    """The archived topics of one book. Raises DivergedError if the lake is damaged, or else StoreError."""
+
+    is_archive: bool
+    """Whether a replay can read its market data."""
+    left_out: str
+    """What this kind of lake cannot show, or is not read for a book."""
+
+    def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
+        self.where, self.book, self._store, self._on_progress = store.where, book, store, on_progress
+        self.files = 0
+        """Number of files that match their manifests."""
+        self.skipped: Counter[str] = Counter()
+        """Number of records that no worker can have written, by topic. The live system skips them too."""
+        self._rows = self._rows_read = 0
+
+    @abstractmethod
+    def newest_progress(self) -> Event | None:
+        """Return the desk's last report on how far it had come, if the lake has one."""
+
+    def _advance(self, rows: int) -> None:
+        self._rows_read += rows
+        self._on_progress(READING, self._rows_read, self._rows)
+
+    def _decoded(self, topic: str, book: str, values: Iterable[bytes | None]) -> Iterator[Event]:
+        for value in filter(None, values):
+            try:
+                check_bounds(event := decode_own(value))
+            except (*UNREADABLE, RefusedError):
+                self.skipped[topic] += 1
+                continue
+            if topic not in (JOURNAL, TOPIC_OF[type(event)]):
+                self.skipped[topic] += 1
+            elif event.book == book:
+                yield event
+
+    def _fail(self, fault: object, more: int = 0) -> NoReturn:
+        others = f" (`quorum ops lake verify` lists {more:,} more)" if more else ""
+        raise DivergedError(f"{self.where} is damaged: {fault}{others}; copy it back from a backup or an older version")
+
+
+class ClusterLake(LakeLog):
+    """What the archiver of a Kafka cluster has written: a chain of segments for each partition."""
+
+    is_archive = True
+    left_out = (
+        "that the lake was not replaced, or cut off in all topics at once, and its files of feeds, snapshots and other"
+        " partitions, which were not read; `quorum ops lake verify --heads FILE` checks both"
+    )
+
+    def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
+        super().__init__(store, book, on_progress)
+        wanted = {topic: partition_of(book) if topic in {JOURNAL, *BY_BOOK} else None for topic in _CHECKED}
+        self._chains, faults = verify_partitions(store, wanted, lambda *counts: on_progress(CHECKING, *counts))
+        if faults:
+            self._fail(faults[0], len(faults) - 1)
+        self.files = sum(len(chain.files) for chain in self._chains)
+        self._rows = sum(link.manifest.rows for chain in self._of(*FileLog.topics) for link in chain.links)
+
+    def events(self, topic: str, book: str) -> Iterator[Event]:
+        return self._decoded(topic, book, (record.value for record in self._records(topic)))
+
+    def journal(self, book: str) -> Iterator[list[Event]]:
+        for record in self._records(JOURNAL):
+            if frame := read_frame(partition_of(book), record.value or b"", unpacked(record.headers), decode_own):
+                yield [entry for entry in frame[1] if entry.book == book]
+            else:
+                self.skipped[JOURNAL] += 1
+
+    def newest_progress(self) -> Event | None:
+        for chain in self._of(PROGRESS):
+            for link in reversed(chain.links):
+                (records,) = self._segments(chain, [link.manifest])
+                for event in self._decoded(PROGRESS, self.book, (each.value for each in reversed(records))):
+                    if event.key == self.book:
+                        return event
+        return None
+
+    def _of(self, *topics: str) -> list[Partition]:
+        return [chain for chain in self._chains if chain.topic in topics]
+
+    def _records(self, topic: str) -> Iterator[KafkaRecord]:
+        for chain in self._of(topic):
+            for records in self._segments(chain, [link.manifest for link in chain.links]):
+                yield from records
+                self._advance(len(records))
+
+    def _segments(self, chain: Partition, manifests: Sequence[Manifest]) -> Iterator[list[KafkaRecord]]:
+        return (records for batch in segments_of(self._store, manifests, chain.moved) for _, records in batch)
+
+
+class EmbeddedLake(LakeLog):
+    """What `quorum paper` has moved out of its SQLite file: one chain of segments for all topics."""
+
+    is_archive = False
+    left_out = (
+        "that the lake was not replaced or cut off; `quorum paper` archives only old events, and the book's own folder"
+        " has the rest: there, audit the result of `quorum books export`"
+    )
+
+    def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
+        super().__init__(store, book, on_progress)
+        stored = [each.key for each in store.list("") if each.key.endswith(".parquet")]  # before their manifests
+        self._manifests = list(self._chain())
+        files = {file.name: file for manifest in self._manifests for file in manifest.files}
+        unfinished = f"/{self._manifests[-1].next if self._manifests else 1:020d}"
+        for name in stored:
+            if name not in files and unfinished not in name:
+                self._fail(f"the manifest of {name} is missing")
+        for done, file in enumerate(files.values(), 1):
+            self._read(file)
+            on_progress(CHECKING, done, len(files))
+        self.files = len(files)
+        self._rows = sum(file.rows for name, file in files.items() if name.partition("/")[0] in FileLog.topics)
+
+    def events(self, topic: str, book: str) -> Iterator[Event]:
+        for manifest in self._manifests:
+            rows: list[tuple[int, str]] = []
+            for file in manifest.files:
+                if file.name.startswith(f"{topic}/"):
+                    table = read_file(self._store, file.name, self._read(file), ("offset", "event"))
+                    rows += zip(*map(values_of, table.columns), strict=True)
+            yield from self._decoded(topic, book, (line.encode() for _, line in sorted(rows)))
+            self._advance(len(rows))
+
+    def journal(self, book: str) -> Iterator[list[Event]]:
+        return ([entry] for entry in self.events(JOURNAL, book))
+
+    def newest_progress(self) -> None:
+        """An embedded log keeps only the newest report, and never archives it."""
+
+    def _chain(self) -> Iterator[parts.Manifest]:
+        first, previous, previous_key = 1, "", ""
+        for key in [each.key for each in self._store.list(f"{parts.MANIFESTS}/") if each.key.endswith(".json")]:
+            data = self._store.get(key) or b""
+            try:
+                manifest = read_link(self._store, key, data, parts.Manifest)
+            except StoreError as error:
+                self._fail(error)
+            if key != (expected := f"{parts.MANIFESTS}/{first:020d}.json"):
+                self._fail(f"{expected} is missing")
+            if (manifest.first, manifest.book, encode(manifest)) != (first, self.book, data):
+                self._fail(f"{key} was changed")
+            if manifest.previous != previous:
+                self._fail(f"{previous_key or key} was changed")
+            first, previous, previous_key = manifest.next, digest_of(data), key
+            yield manifest
+
+    def _read(self, file: File) -> bytes | None:
+        data = self._store.get(file.name)
+        if fault := file_fault(file, data):
+            self._fail(fault)
+        return data
+
+
+def open_lake(where: str, book: str, on_progress: OnProgress) -> LakeLog:
+    """Return a book's log in the lake at a folder or at `s3://BUCKET/PREFIX`. Without `book`, it must have only one.
+
+    Raises StoreError if the book is not there or not unique, and DivergedError if its files are damaged.
+    """
+    store = open_store(where)
+    is_cluster = bool(store.folders("raw/") or store.folders("manifests/"))
+    logs = [(name, store) for name in store.folders(f"{JOURNAL}/")] if is_cluster else []
+    logs += _embedded_logs(store, 2)
+    chosen = [(name, place) for name, place in logs if book in ("", name)]
+    if is_cluster and book and not chosen:
+        ClusterLake(store, book, on_progress)  # names the journal's files, if they were removed
+    if not logs:
+        raise StoreError(f"{where}: has no journal of a book; name the place that was given as --lake")
+    if len({name for name, _ in chosen}) != 1:
+        names = ", ".join(sorted({name for name, _ in logs}))
+        raise StoreError(f"{where}: has {f'no book {book!r}' if book else 'several books'}; --book takes {names}")
+    name, place = chosen[0]
+    if not BOOK_NAME.fullmatch(name):
+        raise DivergedError(f"{place.where} is damaged: {name!r} is not the name of a book")
+    if is_cluster and place is store:  # a book that has moved to Kafka has taken its history along
+        return ClusterLake(store, name, on_progress)
+    if len(chosen) > 1:
+        raise StoreError(f"{where}: has several logs of {name}; name {' or '.join(each.where for _, each in chosen)}")
+    return EmbeddedLake(place, name, on_progress)
+
+
+def _embedded_logs(store: Store, depth: int) -> Iterator[tuple[str, Store]]:
+    """Yield the book and the place of each log of `quorum paper`, which archives to LAKE/BOOK/ID."""
+    if manifests := [each.key for each in store.level(f"{parts.MANIFESTS}/")[1] if each.key.endswith(".json")]:
+        yield read_link(store, manifests[0], store.get(manifests[0]) or b"", parts.Manifest).book, store
+    elif depth:
+        for folder in store.level("")[0]:
+            if folder not in ("raw", JOURNAL, parts.MANIFESTS):
+                yield from _embedded_logs(open_store(f"{store.where.rstrip('/')}/{folder}"), depth - 1)

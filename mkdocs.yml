@@ -61,6 +61,7 @@ nav:
           - phone.md
           - months.md
           - live.md
+          - compose.md
           - control.md
           - venues.md
           - first-live-day.md
@@ -70,6 +71,7 @@ nav:
       - Operations:
           - operations.md
           - security.md
+          - own-cluster.md
           - deploying.md
           - releasing.md
       - Runbook:
@@ -80,6 +82,7 @@ nav:
           - runbook/stale-data.md
           - runbook/no-kafka.md
           - runbook/lost-topic.md
+          - runbook/forged-records.md
           - runbook/no-venue.md
           - runbook/broken-invariant.md
           - runbook/changed-shares.md

@@ -15,6 +15,9 @@ from quorum.connectors.keys import aws_secret
 from quorum.schemas.book.account import Account
 from quorum.schemas.errors import SecretError
 
+MIN_SECRET_CHARS = 32
+"""Length of a secret that a person chooses. Whoever reads `fills` can test guesses at it."""
+
 
 class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An account's keys. Parts that the venue does not use are empty."""
@@ -64,3 +67,13 @@ def credentials_of(account: Account, environment: Mapping[str, str] = VARIABLES)
     if not (found.key + found.password).isprintable():  # an HTTP client would quote the header in its error
         raise SecretError(f"the key of {account.name} contains characters that no key has; check for line breaks")
     return found
+
+
+def signing_secret(account: Account, credentials: Credentials) -> str:
+    """Return the secret with which an executor on Kafka signs its records. Raises SecretError if there is none."""
+    if account.kind != "ccxt" and len(credentials.secret) < MIN_SECRET_CHARS:
+        raise SecretError(
+            f"the executor needs a secret to sign its records: set QUORUM_VENUE_{account.name.upper()}_SECRET to at"
+            f" least {MIN_SECRET_CHARS} random characters (`openssl rand -hex 32`), and keep it for later starts"
+        )
+    return credentials.secret

@@ -37,7 +37,7 @@ _SUBJECTS = ("question", "prediction", "order", "approval", "proposal", "cause")
 whichever verdict came last."""
 _ROLES = ("model", "role", "rule")
 """Fields that tell apart the events of one step and subject."""
-_IGNORED = frozenset({"id", "key", "book", "seq", "cause", "place", "saw", "checks"})
+_IGNORED = frozenset({"id", "key", "book", "seq", "cause", "place", "saw", "checks", "signature"})
 """`checks` quote every limit, so a changed limit would differ there long before it acts."""
 _DERIVED_ID = re.compile(r"\b[0-9a-f]{32}\b")
 

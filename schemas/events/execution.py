@@ -187,21 +187,28 @@ class ReleaseRequested(Event, frozen=True, kw_only=True):
     price: DecimalPriceOrZero
 
 
-class OrderAccepted(Event, frozen=True, kw_only=True):
+class ExecutorRecord(Event, frozen=True, kw_only=True):
+    """What an executor writes to `fills`."""
+
+    signature: Label = ""
+    """How Quorum's venue executor recognizes its own records on Kafka. Other executors leave it out."""
+
+
+class OrderAccepted(ExecutorRecord, frozen=True, kw_only=True):
     """The venue accepted the order."""
 
     order: Name
     venue_order: Label = ""
 
 
-class OrderRejected(Event, frozen=True, kw_only=True):
+class OrderRejected(ExecutorRecord, frozen=True, kw_only=True):
     """The venue rejected the order. Nothing was traded."""
 
     order: Name
     reason: Note
 
 
-class OrderFilled(Event, frozen=True, kw_only=True):
+class OrderFilled(ExecutorRecord, frozen=True, kw_only=True):
     """The order was filled, partly or completely. `leaves_quantity` is the quantity still open."""
 
     order: Name
@@ -225,20 +232,20 @@ class OrderFilled(Event, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "liquidity", _TAKER)
 
 
-class OrderCanceled(Event, frozen=True, kw_only=True):
+class OrderCanceled(ExecutorRecord, frozen=True, kw_only=True):
     """The remaining quantity of the order was canceled."""
 
     order: Name
     reason: Note = ""
 
 
-class OrderExpired(Event, frozen=True, kw_only=True):
+class OrderExpired(ExecutorRecord, frozen=True, kw_only=True):
     """The remaining quantity of the order expired."""
 
     order: Name
 
 
-class FundingPaid(Event, frozen=True, kw_only=True):
+class FundingPaid(ExecutorRecord, frozen=True, kw_only=True):
     """The account paid or was paid for holding `key`, or cash. It changes cash and realized PnL, not fees."""
 
     amount: Decimal
@@ -249,7 +256,7 @@ class FundingPaid(Event, frozen=True, kw_only=True):
     """Set on interest: the currency of the cash and of `amount`. `key` is then any of the book's instruments."""
 
 
-class PositionAdjusted(Event, frozen=True, kw_only=True):
+class PositionAdjusted(ExecutorRecord, frozen=True, kw_only=True):
     """The position in `key` changed without a trade. It is booked like a fill at `price` that has no fee.
 
     A fee in the traded coin takes two events. `OrderFilled` has the full quantity, and as its `fee` the coins charged

@@ -8,21 +8,20 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Literal
 
-from quorum.schemas.base import Event
-from quorum.schemas.events.execution import OrderType, TimeInForce
+from quorum.schemas.events.execution import ExecutorRecord, OrderType, TimeInForce
 from quorum.schemas.fields import Blob, DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
 
 PlacementStatus = Literal["sent", "open", "canceling", "ending", "missing", "ended", "refused", "lost"]
-DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop", "market"]
+DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop", "market", "forgery"]
 
 
-class RequestCopied(Event, frozen=True, kw_only=True):
+class RequestCopied(ExecutorRecord, frozen=True, kw_only=True):
     """The executor keeps the record of `orders` whose id is `cause`, in case that topic loses it."""
 
     request: Blob
 
 
-class PlacementStarted(Event, frozen=True, kw_only=True):
+class PlacementStarted(ExecutorRecord, frozen=True, kw_only=True):
     """The executor is about to send an order to the venue. `id` is its client order id and the `cause` of its fills."""
 
     order: Name
@@ -41,7 +40,7 @@ class PlacementStarted(Event, frozen=True, kw_only=True):
     stop_price: DecimalLevel | None = None
 
 
-class PlacementChanged(Event, frozen=True, kw_only=True):
+class PlacementChanged(ExecutorRecord, frozen=True, kw_only=True):
     """The executor has learned more about a placement, or is about to cancel or amend it."""
 
     placement: Name
@@ -58,7 +57,7 @@ class PlacementChanged(Event, frozen=True, kw_only=True):
     """New trigger of an amended stop."""
 
 
-class OtherHoldingChanged(Event, frozen=True, kw_only=True):
+class OtherHoldingChanged(ExecutorRecord, frozen=True, kw_only=True):
     """The account's owner traded or transferred some of `key`. The book's position and cash stay as they are."""
 
     quantity: Decimal
@@ -67,7 +66,7 @@ class OtherHoldingChanged(Event, frozen=True, kw_only=True):
     """With `action`, the executor has followed the split or the delisting that is its `cause`."""
 
 
-class AccountReconciled(Event, frozen=True, kw_only=True):
+class AccountReconciled(ExecutorRecord, frozen=True, kw_only=True):
     """Book and venue agree on an instrument. Written daily; trades before the first one are not the book's."""
 
     balance: Decimal | None = None
@@ -76,7 +75,7 @@ class AccountReconciled(Event, frozen=True, kw_only=True):
     """Quantity in the account that is not the book's; null stands for the account's `other_holdings`."""
 
 
-class DifferenceFound(Event, frozen=True, kw_only=True):
+class DifferenceFound(ExecutorRecord, frozen=True, kw_only=True):
     """Book and venue disagree. The desk raises an alert."""
 
     about: DifferenceKind

@@ -1,18 +1,18 @@
 """An executor's copies of its requests, with which it carries on if `orders` loses records.
 
 A copy is on `fills` before anything follows from its request. A request without a copy is therefore unanswered, and
-the desk repeats those. Only `orders` may open a position: an entry that is known from its copy alone is canceled.
+the desk repeats those. A copy counts only with the executor's own signature. An entry that is known from its copy alone
+is canceled, because a desk whose journal was restored may not know it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import TypeVar
 
 from quorum.agents.executor.messages import Request, original_of
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import encode
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound, RequestCopied
 
@@ -62,22 +62,16 @@ def recover(
             unreported = []
     once = {each.id: known.get(each.id, each) for each in (*copied, *requests)}
     decided = sorted(once.values(), key=lambda each: each.observed_at)
-    cancels = {each.id: each for each in _cancels(decided, known, now)}  # no copy may pass for one of them
+    cancels = [
+        _derived(CancelRequested, each, now, instrument=each.instrument, order=each.id, reason=LOST)
+        for each in decided
+        if isinstance(each, OrderRequested) and not each.reduce_only and each.id not in known
+    ]
     found = [_derived(DifferenceFound, each, now, about="order", text=LOST, advice=ADVICE) for each in unreported]
-    return [*(each for each in decided if each.id not in cancels), *cancels.values()], found
-
-
-def _cancels(decided: Sequence[Request], known: Container[str], now: int) -> Iterator[CancelRequested]:
-    """Yield a cancel for each entry that `orders` lacks, or that a split which it lacks could enlarge."""
-    split = set[str]()
-    for each in reversed(decided):
-        is_lost = each.id not in known
-        if isinstance(each, ActionApplied) and is_lost and each.action != "dividend":
-            split.add(each.instrument)
-        elif isinstance(each, OrderRequested) and not each.reduce_only and (is_lost or each.instrument in split):
-            yield _derived(CancelRequested, each, now, instrument=each.instrument, order=each.id, reason=LOST)
+    return [*decided, *cancels], found
 
 
 def _derived(kind: type[E], request: Request, now: int, /, **fields: object) -> E:
+    """Return an event about a request. Its id has the time, since a new secret needs new copies."""
     fields |= {"key": request.instrument, "cause": request.id}
-    return derived_event(kind, request.id, kind.__name__, 0, book=request.book, at=now, **fields)
+    return derived_event(kind, request.id, kind.__name__, now, book=request.book, at=now, **fields)

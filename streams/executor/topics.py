@@ -19,12 +19,13 @@ from quorum.agents.executor.state import Order
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
-from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
+from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted, RequestCopied
 from quorum.schemas.fields import as_name
 from quorum.schemas.topics import EXECUTORS, FILLS, JOURNAL, ORDERS, TOPIC_OF
 from quorum.streams.executor.request_copies import Copier, recover
+from quorum.streams.executor.signatures import Signer, without_reported_forgeries
 from quorum.streams.journal.landmarks import Landmarks
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
@@ -35,8 +36,8 @@ from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
 
 REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
-MAX_COPIES = 1000
-"""Number of copies in one transaction. A book that moves to Kafka has none yet."""
+MAX_RECORDS = 1000
+"""Number of records in one transaction. After a move to Kafka, or with a new secret, all requests are copied."""
 log = getLogger("quorum.executor")
 
 
@@ -50,7 +51,7 @@ class History(NamedTuple):
     orphaned: frozenset[str] = frozenset()
     """The orders that placements name, and that are not open."""
     unreported: Sequence[DifferenceFound] = ()
-    """A difference for each of those placements, and one for lost orders, unless an executor has reported it."""
+    """A difference for each of those placements and each forgery, and one for lost orders, unless it was reported."""
     requests: Sequence[Request] = ()
     copied: frozenset[str] = frozenset()
     """What `orders` has, and the ids of the requests that have a copy."""
@@ -64,12 +65,16 @@ class History(NamedTuple):
         return copier
 
 
-def history(kafka: Kafka, book: str) -> History:
-    """Read a book's history. Raises KafkaError if the topics have lost the record of what was sent."""
+def history(kafka: Kafka, book: str, signer: Signer | None = None) -> History:
+    """Read a book's history. To trade on it, pass a `signer`: otherwise it has the forgeries that nobody has reported.
+
+    Raises KafkaError if the topics have lost the record of what was sent, or as `Signer.verified` does.
+    """
     partition = partition_of(book)
     position = newest_position(kafka, partition)  # before the ends
     journaled = position.fills_read(partition)
-    for (topic, _), (low, high) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
+    reached = {(ORDERS, partition): 0, (FILLS, partition): journaled}
+    for (topic, _), (low, high) in bounds_of(kafka, reached, reached=reached).items():
         if low:
             raise KafkaError(
                 f"topic {topic} has lost its first {low:,} offsets; restore it with `quorum ops lake restore`"
@@ -86,7 +91,7 @@ def history(kafka: Kafka, book: str) -> History:
     if lost := set(landmarks).difference(each.id for each in fills):
         raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
     end = cast("int", orders[-1].offset()) + 1 if orders else 0
-    return history_of(requests, fills, end, time.time_ns())
+    return history_of(requests, fills, end, time.time_ns(), signer)
 
 
 def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmarks:
@@ -96,8 +101,13 @@ def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmar
     return next(((head.id,) for head in own if head.type == PlacementStarted.__name__), ())
 
 
-def history_of(requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int) -> History:
+def history_of(
+    requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int, signer: Signer | None = None
+) -> History:
     """Build a history from a book's records of both topics."""
+    records = [each for each in fills if isinstance(each, ExecutorRecord)]
+    believed, forgeries = signer.verified(records, now) if signer else (records, [])
+    fills = without_reported_forgeries(believed)
     recovered, loss = recover(requests, fills, now)
     usable, orphans = _find_orphans(recovered, [each for each in fills if not isinstance(each, RequestCopied)])
     reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
@@ -105,7 +115,7 @@ def history_of(requests: Sequence[Request], fills: Sequence[Event], orders_end: 
         [*recovered, *usable],
         orders_end,
         frozenset(each.order for each in orphans),
-        loss + [found for found in map(_difference, orphans) if found.id not in reported],
+        forgeries + loss + [found for found in map(_difference, orphans) if found.id not in reported],
         requests,
         frozenset(each.cause for each in fills if isinstance(each, RequestCopied)),
         max((each.observed_at for each in recovered if each.observed_at < now), default=0),  # not our own cancels
@@ -203,13 +213,13 @@ class Orders:
 class FencedLog:
     """The driver's log. Opening it fences off every earlier executor of the book and venue."""
 
-    def __init__(self, kafka: Kafka, book: str, venue: str) -> None:
-        self._kafka, self._book, self._venue = kafka, book, venue
+    def __init__(self, kafka: Kafka, book: str, venue: str, secret: str) -> None:
+        self._kafka, self._book, self._venue, self._signer = kafka, book, venue, Signer(venue, secret)
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
         self._past, self._copier = History([], 0), Copier(venue)
 
     def read(self) -> list[Event]:
-        found = history(self._kafka, self._book)
+        found = history(self._kafka, self._book, self._signer)
         self._past = found._replace(events=[], requests=(), copied=frozenset())  # these grow with the book's age
         self._copier = found.copier(self._venue)
         if found.unreported:
@@ -231,12 +241,9 @@ class FencedLog:
 
     def _commit_with_copies(self, events: Sequence[Event], now: int) -> None:
         """Write the new copies and then `events`. They share a transaction, so a copy delays no order."""
-        copies, partition = self._copier.take(now), partition_of(self._book)
-        while len(copies) > MAX_COPIES:
-            self._commit(FILLS, partition, copies[:MAX_COPIES])
-            del copies[:MAX_COPIES]
-        if copies or events:
-            self._commit(FILLS, partition, [*copies, *events])
+        records = self._signer.signed([*self._copier.take(now), *events])
+        for start in range(0, len(records), MAX_RECORDS):
+            self._commit(FILLS, partition_of(self._book), records[start : start + MAX_RECORDS])
 
     def _commit(self, topic: str, partition: int, events: Sequence[Event]) -> None:
         with transaction(self._producer) as producer:

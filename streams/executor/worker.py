@@ -63,13 +63,16 @@ class Halts:
 class VenueExecutor(Executing):
     """Fences off earlier executors by Kafka's transactions."""
 
-    def __init__(self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock) -> None:
+    def __init__(
+        self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock, secret: str
+    ) -> None:
+        """`secret` is the account's, and signs what the executor writes to `fills`."""
         super().__init__(KafkaLog(kafka), book, name, venue, health, clock)
-        self._kafka = kafka
+        self._kafka, self._secret = kafka, secret
 
     def _take_over(self) -> FencedLog:
         self._yield_to_successor()
-        return FencedLog(self._kafka, self._book.name, self._name)
+        return FencedLog(self._kafka, self._book.name, self._name, self._secret)
 
     def _halts(self) -> Halts:
         return Halts(self._kafka, self._book.name)

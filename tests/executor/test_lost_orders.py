@@ -2,49 +2,32 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from decimal import Decimal
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor import log
 from quorum.agents.executor.reconcile import KEEP_STOP
-from quorum.schemas.base import Event
-from quorum.schemas.codec import encode
-from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
-from quorum.schemas.events.execution import CancelRequested, OrderCanceled, OrderFilled
+from quorum.schemas.events.execution import OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
 from quorum.streams.desk.bookhost import BookHost, unanswered
 from quorum.streams.executor.driver import compare
 from quorum.streams.executor.request_copies import ADVICE, Copier
 from quorum.streams.executor.topics import history_of
-from tests.agents.builders import BTC, ETH
+from tests.agents.builders import BTC
+from tests.executor.signing_topics import SigningTopics
 from tests.executor.test_duties import Case, every_kind
 from tests.executor.test_moved_stops import move_stop
 from tests.executor.test_owner import long, status
-from tests.executor.world import Topics, World
-
-
-class CopyingTopics(Topics):
-    """Reads and writes as `FencedLog` does."""
-
-    def read(self) -> list[Event]:
-        found = history_of(self.world.orders, self.world.fills, 0, self.world.engine.clock())
-        self.copier = found.copier("x")
-        self.world.fills += [each for each in found.unreported if each.advice == ADVICE]
-        return found.events
-
-    def append(self, events: Sequence[Event]) -> None:
-        self.copier.note(self.world.orders[: self.world._submitted])
-        super().append([*self.copier.take(self.world.engine.clock()), *events])
+from tests.executor.world import World
 
 
 @pytest.fixture(autouse=True)
 def as_on_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("tests.executor.world.Topics", CopyingTopics)
+    monkeypatch.setattr("tests.executor.world.Topics", SigningTopics)
 
 
 def lose(case: Case, kept: int = 0) -> Case:
@@ -325,56 +308,6 @@ def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
     [copy] = copier.take(case.engine.clock())
     case.fills.append(copy if is_readable else replace(copy, request=b"{}"))
     assert not lose(case).engine.orders
-
-
-def forge(case: Case, *requests: Any) -> None:
-    """Write copies to `fills`, and restart the executor, which then reads them."""
-    for each in requests:
-        envelope = case.envelope(f"forged {len(case.fills)}")
-        case.fills.append(RequestCopied(**envelope, book=each.book, cause=each.id, request=encode(each)))
-    lose(case, len(case.orders))
-
-
-@pytest.mark.parametrize("decoy", ["cancel", "entry"])
-def test_a_second_forged_copy_does_not_hide_the_cancel_of_a_forged_entry(decoy: str) -> None:
-    case, copier = Case(), Copier("x")
-    case.driver = None
-    case.order()
-    copier.note(case.orders)
-    entry = case.orders.pop()
-    *_, cancel = history_of([], copier.take(entry.observed_at), 0, entry.observed_at).events
-    assert isinstance(cancel, CancelRequested)
-    forge(case, replace(cancel, order="other") if decoy == "cancel" else replace(entry, instrument=ETH), entry)
-    assert not case.engine.orders
-
-
-def split_of(held: int, at: int) -> ActionApplied:
-    case = long()
-    case.tell(ActionTaken, BTC, action="split", per_share=4.0)
-    [split] = (each for each in case.orders if isinstance(each, ActionApplied))
-    return replace(
-        split, held=Decimal(held), quantity=Decimal(4 * held), price=Decimal(100), occurred_at=at, observed_at=at
-    )
-
-
-def test_a_forged_split_does_not_enlarge_an_entry() -> None:
-    case = Case()
-    case.driver = None
-    case.order()
-    forge(case, split_of(0, case.engine.clock()))
-    assert case.held() == 0
-
-
-@every_kind
-@pytest.mark.parametrize("side", ["buy", "sell"])
-@pytest.mark.parametrize("has_split", [False, True])
-def test_a_forged_exit_closes_no_more_than_is_held(kind: str, side: Any, has_split: bool) -> None:
-    case = Case(kind).long()
-    case.driver = None
-    splits = [split_of(2, case.engine.clock())] * has_split
-    case.exit(side=side, quantity=Decimal(9))
-    forge(case, *splits, case.orders.pop())
-    assert 0 <= case.held() <= 2
 
 
 @pytest.mark.parametrize("remembered", [2, log.MAX_SEEN])

@@ -26,6 +26,7 @@ from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.alerts.events import kind_of
 from quorum.streams.executor.account_checks import reconciliation
+from quorum.streams.executor.signatures import Signer
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import Journal
@@ -61,13 +62,13 @@ Frames = Sequence[tuple[str, int]]
 
 
 def answers(ids: str) -> list[Event]:
-    return [replace(sparse(OrderAccepted), id=id, book=BOOK.name) for id in ids]
+    return Signer("test", "secret").signed(replace(sparse(OrderAccepted), id=id, book=BOOK.name) for id in ids)
 
 
 def prepare(kafka: Kafka, left: str, frames: Frames) -> None:
     as_desk(kafka, BOOK, BookChanged)
     if left:
-        FencedLog(kafka, BOOK.name, "test").append(answers(left))
+        FencedLog(kafka, BOOK.name, "test", "secret").append(answers(left))
     producer, seq = Producer(kafka.producer()), 0
     for ids, read in frames:
         lines = [encode(replace(each, seq=(seq := seq + 1))) for each in answers(ids)]
@@ -123,7 +124,7 @@ def sequence(kafka: Kafka, ids: str, book: Book = BOOK) -> None:
     """Start a sequencer, then write answers, and stop it when it has journaled them."""
     with sequencing(kafka, Registry(KafkaLog(kafka), [BOOK, NEIGHBOR]), BOOK.name):
         wait_for(is_ticking(kafka, BOOK.name, time.time_ns()))
-        FencedLog(kafka, book.name, "test").append([replace(each, book=book.name) for each in answers(ids)])
+        FencedLog(kafka, book.name, "test", "secret").append([replace(each, book=book.name) for each in answers(ids)])
         wait_for(lambda: ids[-1] in {each.id for each in entries(kafka, book.name)})
 
 
@@ -194,7 +195,7 @@ def test_no_record_is_skipped_if_the_topic_regains_its_length_while_no_sequencer
     sequence(kafka, "abcd")
     lose_fills(kafka)
     prepare(kafka, left, [])
-    FencedLog(kafka, BOOK.name, "test").append([*answers("e"), *dated("fghij")])
+    FencedLog(kafka, BOOK.name, "test", "secret").append([*answers("e"), *dated("fghij")])
     sequence(kafka, "k")
     assert journaled(kafka) == "abcdefghijk"
     with pytest.raises(KafkaError, match=f"such as {missed};"):
@@ -224,7 +225,7 @@ def test_only_a_blocked_partition_is_left_unchecked(kafka: Kafka, outcome: objec
     journal = Journal(kafka, N)
     journal.open()
     journal.write([journal.entry(dated("a", -60)[0], BOOK.name)])
-    FencedLog(kafka, BOOK.name, "test").append(dated("b"))
+    FencedLog(kafka, BOOK.name, "test", "secret").append(dated("b"))
     await_commits(kafka, FILLS, N)
     journal.offsets = {FILLS: {str(N): 9}}
     with (

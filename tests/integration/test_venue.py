@@ -28,6 +28,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.streams.executor import live_executor, topics
+from quorum.streams.executor.request_copies import Copier
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
@@ -127,7 +128,7 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     other.produce(kafka.name("fills"), b"{}", partition=partition_of("real"))
     other.flush()
     accepted = replace(sparse(OrderAccepted), book="real")
-    FencedLog(kafka, "real", "test").append([accepted])
+    FencedLog(kafka, "real", "test", "secret").append([accepted])
     with monkeypatch.context() as impatient:
         impatient.setattr("quorum.streams.kafka.reading.SETTLE_S", 0)
         with pytest.raises(KafkaError, match="has been open"):
@@ -146,10 +147,10 @@ def test_a_placement_of_no_open_order_is_reported_once_and_left_out(kafka: Kafka
         order if order == "unknown" else request.id,
     )
     placed = replace(sparse(PlacementStarted), book="real", key=key, order=named)
-    FencedLog(kafka, "real", "test").append([*ended, placed])
+    FencedLog(kafka, "real", "test", "secret").append([*ended, placed])
     usable = [request, *ended]
-    assert FencedLog(kafka, "real", "test").read() == usable
-    *events, found = FencedLog(kafka, "real", "test").read()
+    assert FencedLog(kafka, "real", "test", "secret").read() == usable
+    *events, found = FencedLog(kafka, "real", "test", "secret").read()
     assert (events, type(decode(encode(found))), history(kafka, "real").unreported) == (
         usable,
         DifferenceFound,
@@ -161,27 +162,39 @@ def test_a_placement_of_no_open_order_is_reported_once_and_left_out(kafka: Kafka
 def test_requests_are_copied_once_and_outlast_their_topic(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch, is_answered: bool
 ) -> None:
-    monkeypatch.setattr(topics, "MAX_COPIES", 1)
+    monkeypatch.setattr(topics, "MAX_RECORDS", 1)
     old = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)
-    new, log = replace(old, id="new"), FencedLog(kafka, "real", "test")
+    new, log = replace(old, id="new"), FencedLog(kafka, "real", "test", "secret")
     Publisher(kafka).publish([old, old, replace(old, id="other", instrument="BTC/USDT@other")])
     log.read()
     Publisher(kafka).publish([new])
     with closing(log.new_orders()) as orders:
         assert orders.poll(PATIENCE_S) == [new]
-    answers = [replace(sparse(OrderAccepted), book="real")] * is_answered
+    answers = [replace(sparse(OrderAccepted), book="real", key=SPOT.instrument)] * is_answered
     if answers:
         log.append(answers)
     else:
         log.report(sparse(ExecutorReported))
     delete_topics(kafka, ["orders"])
     create_topics(kafka)
-    assert FencedLog(kafka, "real", "test").read() == [old, new, *answers]
+    assert FencedLog(kafka, "real", "test", "secret").read() == [old, new, *answers]
     assert isinstance(history(kafka, "real").events[-1], DifferenceFound)
 
 
+def test_a_forged_copy_is_left_out_and_reported_once(kafka: Kafka) -> None:
+    accepted = replace(sparse(OrderAccepted), book="real", key=SPOT.instrument)
+    FencedLog(kafka, "real", "test", "secret").append([accepted])
+    forger = Copier("test")
+    forger.note([replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)])
+    Publisher(kafka).publish(forger.take(time.time_ns()))
+    assert FencedLog(kafka, "real", "test", "secret").read() == [accepted]
+    _, report = FencedLog(kafka, "real", "test", "secret").read()
+    assert isinstance(report, DifferenceFound)
+    assert (report.about, history(kafka, "real").events) == ("forgery", [accepted, report])
+
+
 def test_a_lost_order_that_comes_back_is_not_placed_again(kafka: Kafka) -> None:
-    log = FencedLog(kafka, "real", "test")
+    log = FencedLog(kafka, "real", "test", "secret")
     placed = replace(sparse(PlacementStarted), book="real", key=SPOT.instrument, order="lost")
     log.append([placed])
     log.read()
@@ -198,7 +211,7 @@ def test_a_request_that_arrives_behind_a_later_one_is_taken_from_the_history(kaf
     order = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument)
     first, late, last, new = (replace(order, id=str(n), observed_at=order.observed_at + n) for n in range(4))
     future = replace(order, id="future", observed_at=time.time_ns() + NS_PER_DAY)
-    log, publisher = FencedLog(kafka, "real", "test"), Publisher(kafka)
+    log, publisher = FencedLog(kafka, "real", "test", "secret"), Publisher(kafka)
     publisher.publish([first, future, last] if is_in_history else [first, future])
     log.read()
     with closing(log.new_orders()) as orders:
@@ -249,16 +262,18 @@ def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
     as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
     with _running(
-        VenueExecutor(kafka, with_account(BOOK, max_order_notional=1), "test", venue, health, SteadyClock()).run
+        VenueExecutor(
+            kafka, with_account(BOOK, max_order_notional=1), "test", venue, health, SteadyClock(), "secret"
+        ).run
     ):
         wait_for(lambda: health.readyz()[0])
-        FencedLog(kafka, "real", "test")  # as the broker does when a transaction times out
+        FencedLog(kafka, "real", "test", "secret")  # as the broker does when a transaction times out
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: any(isinstance(event, OrderRejected) for event in history(kafka, "real")[0]))
         assert not venue.engine.orders
 
         venue.faults.rates["lost_before"] = 1.0
-        FencedLog(kafka, "real", "test")
+        FencedLog(kafka, "real", "test", "secret")
         wait_for(lambda: "lost" in str(topics.newest_report(kafka, "real", "test")))
         wait_for(lambda: not health.readyz()[0])
 
@@ -271,7 +286,7 @@ def test_a_fill_gets_its_stop_while_kafka_is_down(make_broker: Callable[..., Bro
     engine = Engine([replace(SPOT, lookup_s=1)], {"USDT": BOOK.cash})
     engine.set_price(SPOT.instrument, PRICE)
     as_desk(kafka, BOOK, BookChanged)
-    with _running(VenueExecutor(kafka, BOOK, "test", DirectVenue(engine), health, SteadyClock()).run):
+    with _running(VenueExecutor(kafka, BOOK, "test", DirectVenue(engine), health, SteadyClock(), "secret").run):
         stop = {"side": "sell", "role": "stop", "order_type": "stop", "trigger_price": PRICE - 100}
         as_desk(kafka, BOOK, OrderRequested, reduce_only=True, **stop)
         as_desk(kafka, BOOK, OrderRequested, order_type="limit", limit_price=PRICE - 1)
@@ -293,7 +308,7 @@ def test_a_fill_gets_its_stop_while_kafka_is_down(make_broker: Callable[..., Bro
 def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: Kafka, venue: DirectVenue) -> None:
     as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
-    with _running(VenueExecutor(kafka, BOOK, "test", venue, health, SteadyClock()).run) as stopping:
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, health, SteadyClock(), "secret").run) as stopping:
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: bool(venue.engine.fills))
         as_desk(kafka, with_account(BOOK, profile="other"), BookChanged)
@@ -312,7 +327,7 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
 def test_a_report_says_whether_its_problem_is_a_difference(kafka: Kafka, venue: DirectVenue) -> None:
     as_desk(kafka, BOOK, BookChanged)
     venue.engine.account.balances["BTC"] = Decimal(1)
-    with _running(VenueExecutor(kafka, BOOK, "test", venue, Health("test"), SteadyClock()).run):
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, Health("test"), SteadyClock(), "secret").run):
         wait_for(lambda: "has_difference=True" in str(topics.newest_report(kafka, "real", "test")))
     assert "has_difference=False" in str(topics.newest_report(kafka, "real", "test")), "it has stopped"
 
@@ -320,7 +335,7 @@ def test_a_report_says_whether_its_problem_is_a_difference(kafka: Kafka, venue: 
 def test_obeys_a_limit_that_the_running_book_has_lowered(kafka: Kafka, venue: DirectVenue) -> None:
     as_desk(kafka, with_account(BOOK, max_order_notional=1), BookChanged)
     health = Health("test")
-    with _running(VenueExecutor(kafka, BOOK, "test", venue, health, SteadyClock()).run):
+    with _running(VenueExecutor(kafka, BOOK, "test", venue, health, SteadyClock(), "secret").run):
         wait_for(lambda: health.readyz()[0])
         as_desk(kafka, BOOK, OrderRequested)
         wait_for(lambda: "max_order_notional of 1" in str(history(kafka, "real")[0]))

@@ -297,7 +297,11 @@ MAY_BE_EMPTY = """
     TextPart.last_headline TermsPart.name TermsPart.zone
     BookChangeRequested.reason BookChangeRequested.replaces_sha256
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
-    SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256
+    SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256 SoftwareChanged.commit
+    OrderAccepted.signature OrderRejected.signature OrderFilled.signature OrderCanceled.signature
+    OrderExpired.signature FundingPaid.signature PositionAdjusted.signature RequestCopied.signature
+    PlacementStarted.signature PlacementChanged.signature OtherHoldingChanged.signature AccountReconciled.signature
+    DifferenceFound.signature
     TradeRequested.reason TradeRequested.deployment TradeRequested.signature
     AnalysisRequested.deployment AnalysisRequested.signature QuestionScreened.model
     ReviewRequested.deployment ReviewRequested.signature LessonApplied.operator

@@ -27,6 +27,7 @@ from quorum.schemas.events import (
     verdicts,
     weights,
 )
+from quorum.schemas.events.execution import ExecutorRecord
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF, Topic
 
 MODULES = (
@@ -58,7 +59,8 @@ def test_every_event_type_belongs_to_one_topic_but_fills_and_targets_to_two() ->
         for value in vars(module).values()
         if isinstance(value, type)
         and issubclass(value, Event)
-        and value not in (Event, control.Command, verdicts.Question, verdicts.VerdictRequested, verdicts.Response)
+        and value
+        not in (Event, control.Command, ExecutorRecord, verdicts.Question, verdicts.VerdictRequested, verdicts.Response)
     }
     assert set(EVENT_TYPES) == defined
     assert len(EVENT_TYPES) == len(defined)

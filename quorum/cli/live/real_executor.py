@@ -29,6 +29,7 @@ class AccountOptions(NamedTuple):
 def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
     """Run the executor of one account until a signal stops it."""
     from quorum.connectors.venues.adapter_choice import open_venue
+    from quorum.connectors.venues.credentials import signing_secret
     from quorum.streams.executor.live_executor import await_venue, require_safe
     from quorum.streams.executor.worker import VenueExecutor
     from quorum.streams.hosting.service import Service
@@ -38,6 +39,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
 
     name = chosen(book, options.venue)
     credentials = confirmed_keys(book, options)
+    secret = signing_secret(book.accounts[name], credentials)
     service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
     kafka, health, clock = service.kafka, service.health, SteadyClock()
     with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
@@ -46,7 +48,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
             return
         create_topics(kafka)
         if await_rights(kafka, ["venue"], health, stopping):
-            VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)
+            VenueExecutor(kafka, book, name, venue, health, clock, secret).run(stopping)
 
 
 def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:

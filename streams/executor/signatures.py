@@ -1,0 +1,109 @@
+"""Tells an executor's own records on `fills` from those that anyone else has written there.
+
+A restart rebuilds orders, stops and positions from these records, so a false one could cancel a stop or sell. Each is
+therefore signed with a key that follows from the account's secret. Others can only append to a topic, so what precedes
+the first signature is fixed: it is inherited, from an embedded log or from an executor with an earlier secret.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
+from logging import getLogger
+
+from msgspec.structs import replace
+
+from quorum.schemas.base import Event, derived_event
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.execution import ExecutorRecord
+from quorum.schemas.events.placements import DifferenceFound, RequestCopied
+
+RUNBOOK = "docs/runbook/forged-records.md"
+FORGED = f"The executor ignores it, but the desk may have booked it. Find out who can write there; see {RUNBOOK}."
+SIGNATURE_BYTES = 16
+log = getLogger("quorum.executor")
+
+
+class Signer:
+    """Signs and checks the records of one venue."""
+
+    def __init__(self, venue: str, secret: str) -> None:
+        self._venue = venue
+        # Venues sign requests with the secret itself, and nothing on a topic may be valid there.
+        self._key = hmac.digest(secret.encode(), b"quorum executor records", "sha256")
+
+    def signed(self, events: Iterable[Event]) -> list[Event]:
+        """Return records of `fills` with their signatures."""
+        return [replace(each, signature=self._signature(each)) for each in events]
+
+    def verified(self, fills: Sequence[ExecutorRecord], now: int) -> tuple[list[ExecutorRecord], list[DifferenceFound]]:
+        """Return a book's records at this venue that can be believed, and a report of each new forgery.
+
+        No copy of a request is inherited. Raises KafkaError if another key has signed since this one last did: that
+        may have been a real executor, whose trades would be repeated if its records were ignored.
+        """
+        records = _once(each for each in fills if each.key.partition("@")[2] == self._venue)
+        own = {n for n, each in enumerate(records) if self._is_own(each)}
+        first_own, last_own = min(own, default=len(records)), max(own, default=len(records))
+        if strange := next((each for each in records[last_own + 1 :] if each.signature), None):
+            raise KafkaError(
+                f"{_described(strange)} is signed with another secret than the records before it; start the executor"
+                f" with the secret that was used last, and if you have, see {RUNBOOK}"
+            )
+        first_signed = next((n for n, each in enumerate(records) if each.signature), len(records))
+        if records and not own:
+            log.warning("this secret has signed nothing yet, so %d records are taken on trust", len(records))
+        believed, forged = [], []
+        for n, record in enumerate(records):
+            is_inherited = n < (first_own if record.signature else first_signed)
+            if n in own or (is_inherited and not isinstance(record, RequestCopied)):
+                believed.append(record)
+            elif not is_inherited:
+                forged.append(record)
+        reported = _reported(believed)
+        return believed, [_report(each, now) for each in forged if _fingerprint(each) not in reported]
+
+    def _signature(self, record: Event) -> str:
+        return hmac.digest(self._key, _content(record), "sha256")[:SIGNATURE_BYTES].hex()
+
+    def _is_own(self, record: ExecutorRecord) -> bool:
+        return hmac.compare_digest(record.signature.encode(), self._signature(record).encode())
+
+
+def without_reported_forgeries(fills: Sequence[ExecutorRecord]) -> list[Event]:
+    """Return the records that no executor has reported as forged, without their signatures. It needs no secret."""
+    reported = _reported(fills)
+    return [replace(each, signature="") for each in fills if not (reported and _fingerprint(each) in reported)]
+
+
+def _once(records: Iterable[ExecutorRecord]) -> list[ExecutorRecord]:
+    """Leave out repeats: anyone can write a signed record again."""
+    first: dict[str, ExecutorRecord] = {}
+    for record in records:
+        first.setdefault(_fingerprint(record), record)
+    return list(first.values())
+
+
+def _content(record: Event) -> bytes:
+    """Return the signed bytes. They lack what a sequencer may change, since `fills` is restored from the journal."""
+    return encode(replace(record, signature="", seq=0, occurred_at=0, observed_at=0))
+
+
+def _fingerprint(record: ExecutorRecord) -> str:
+    return sha256(_content(record) + record.signature.encode()).hexdigest()
+
+
+def _reported(records: Iterable[ExecutorRecord]) -> set[str]:
+    return {each.cause for each in records if isinstance(each, DifferenceFound) and each.about == "forgery"}
+
+
+def _described(record: Event) -> str:
+    return f"the {type(record).__name__} {record.id} on topic `fills`"
+
+
+def _report(forged: ExecutorRecord, now: int) -> DifferenceFound:
+    cause, text = _fingerprint(forged), f"{_described(forged)} was not written by the book's executor"
+    fields = {"key": forged.key, "cause": cause, "about": "forgery", "text": text, "advice": FORGED}
+    return derived_event(DifferenceFound, cause, "forgery", now, book=forged.book, at=now, **fields)

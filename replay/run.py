@@ -26,6 +26,7 @@ from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load
 from quorum.replay.cassette.recorded import RecordedVerdicts, RepeatedVerdicts, check_voters
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
+from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.replay.warm_up import Past
 from quorum.reports.measures import caveats
@@ -142,6 +143,7 @@ class Run:
         settings, source, past = self.settings, self._source, self._past
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
+        this_provenance().write(out)
         tally = Tally(RunDir(out, is_trusted=True), self.book)
         prices = PriceSampler(self.book)
         log = open_log(out, settings.log, tally.watch.apply)

@@ -43,8 +43,9 @@ app = typer.Typer(
 def _print_version(is_requested: bool) -> None:
     if is_requested:
         from quorum.replay.code_version import this_software
+        from quorum.replay.commit import this_commit
 
-        typer.echo(this_software())
+        typer.echo(f"{this_software()}, commit {this_commit() or 'unknown'}")
         raise typer.Exit
 
 

@@ -40,6 +40,8 @@ BOOK = "book.json"
 """The file that identifies a folder as a run."""
 REPLAYED = "replay.json"
 """The inputs of the run; see `storage.replay_inputs`."""
+SOFTWARE = "software.json"
+"""The code that made a backtest; see `replay.provenance`."""
 LOG = "log"
 SUMMARY = "summary.json"
 """Only written when a run completes."""
@@ -74,7 +76,7 @@ def new_run(out: Path) -> Iterator[Path]:
     """
     if out.is_dir() and not (out / BOOK).is_file() and any(path.name != WRITING for path in out.iterdir()):
         raise ArchiveError(f"{out}: contains files, but no run (there is no {BOOK}); choose another folder")
-    with NewFolder(out, (BOOK, REPLAYED, LOG, FAILED, *FIGURES)) as new:
+    with NewFolder(out, (BOOK, REPLAYED, SOFTWARE, LOG, FAILED, *FIGURES)) as new:
         try:
             yield new.path
         except BaseException as error:

@@ -33,6 +33,8 @@ class SoftwareChanged(Event, frozen=True, kw_only=True):
     version: Name
     code_sha256: Name
     """Hash of the modules that make decisions."""
+    commit: Label = ""
+    """Its git commit, followed by `-dirty` if it had uncommitted changes; empty if the build does not know it."""
     previous_version: Label = ""
     previous_code_sha256: Label = ""
     state: Blob = b""

@@ -16,6 +16,7 @@ from quorum.agents.ingestion import indicators
 from quorum.agents.running import RunningBook, locked_in, positions_in
 from quorum.agents.settings import strategy_of
 from quorum.replay.code_version import Software, this_software
+from quorum.replay.commit import this_commit
 from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError, StoppedError
@@ -80,6 +81,7 @@ class BookHost:
         """Start at the beginning of the journal. Pass `book` if the journal does not contain its settings."""
         self.name = name
         self.running = RunningBook(name, book)
+        self._commit = this_commit()  # now, before the checkout can move on
         self.software = this_software()
         """Software that produced the state."""
         self.seq = 0
@@ -176,7 +178,12 @@ class BookHost:
     def software_event(self, at: int) -> SoftwareChanged:
         """Return the event that records which software decides after the last entry. `at` is the time in ns."""
         current = this_software()
-        fields = {"seq": self.seq, "version": current.version, "code_sha256": current.code_sha256}
+        fields = {
+            "seq": self.seq,
+            "version": current.version,
+            "code_sha256": current.code_sha256,
+            "commit": self._commit,
+        }
         origin = f"{self.name}/{current.code_sha256}"
         return derived_event(SoftwareChanged, origin, "software", self.seq, book=self.name, at=at, **fields)
 

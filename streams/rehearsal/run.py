@@ -14,6 +14,7 @@ from quorum.agents.series.quoted import QUOTED
 from quorum.archive.reader.archive import open_archive
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
+from quorum.replay.provenance import this_provenance
 from quorum.replay.settings import Progress, Settings
 from quorum.replay.warm_up import Past
 from quorum.schemas.book.book import Book
@@ -21,7 +22,7 @@ from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.market import SeriesPublished
 from quorum.storage.rundir import new_run
 from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.settings import FOREVER, Kafka, partition_of
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
@@ -60,7 +61,7 @@ def rehearse(
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
         replayed = settings.replayed()
         stage = structs.replace(kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}.")
-        create_topics(stage)
+        create_topics(structs.replace(stage, retention_days=FOREVER))  # old records would expire at once
         stack.callback(delete_topics, stage)
 
         def show(now: int, entries: int) -> None:
@@ -78,6 +79,7 @@ def rehearse(
         _run(parts, sequencer.done, stopping)
         exported = export(KafkaLog(stage), book.name, out, book=book, market_data=False)
         replayed.write(out)
+        this_provenance().write(out)
         return exported
 
 

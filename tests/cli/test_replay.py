@@ -26,7 +26,7 @@ from tests.patience import PATIENCE_S
 
 BTC = EXAMPLES / "btc.yaml"
 DAY, HOURS = ("--to", "2024-01-02"), ("--to", "2024-01-01T06")
-KEPT = {"book.json", "replay.json", "log"}
+KEPT = {"book.json", "replay.json", "software.json", "log"}
 MADE = KEPT | {"summary.json", "trades.csv", "round_trips.csv", "equity.parquet", "prices.parquet", "report.html"}
 
 

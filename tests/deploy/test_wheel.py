@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -26,7 +27,7 @@ def shipped() -> list[str]:
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Build the wheel from a checkout without links, and unpack it beside a foreign package named `agents`."""
     source, site = tmp_path_factory.mktemp("source"), tmp_path_factory.mktemp("site")
-    for name in (*shipped(), "pyproject.toml", "LICENSE", "NOTICE"):
+    for name in (*shipped(), "pyproject.toml", "setup.py", "LICENSE", "NOTICE"):
         (source / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copyfile(ROOT / name, source / name)
     for name in linked():
@@ -34,7 +35,11 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (source / "quorum" / "cli" / "book" / "__pycache__").mkdir()
     (source / "quorum" / "cli" / "book" / "__pycache__" / "kernel.nbi").touch()
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--no-index"]
-    subprocess.run([*build, "--wheel-dir", str(source / "dist"), str(source)], check=True)
+    subprocess.run(
+        [*build, "--wheel-dir", str(source / "dist"), str(source)],
+        check=True,
+        env=os.environ | {"QUORUM_COMMIT": "1f" * 20},
+    )
     (wheel,) = (source / "dist").glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
         archive.extractall(site)
@@ -60,3 +65,4 @@ def test_the_installed_package_works_beside_a_foreign_agents_package(site: Path,
     ended = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
     assert ended.returncode == 0, ended.stderr
     assert (tmp_path / "run" / "report.html").is_file()
+    assert json.loads((tmp_path / "run" / "software.json").read_bytes())["commit"] == "1f" * 20

@@ -195,7 +195,12 @@ def test_a_run_without_a_log_reports_only_what_the_engine_knows(tmp_path: Path) 
     full, none = _run(tmp_path / "full"), _run(tmp_path / "none", log="none")
     assert isinstance(full, Summary)
     assert isinstance(none, Unlogged)
-    assert {path.name for path in (tmp_path / "none").iterdir()} == {"book.json", "replay.json", "summary.json"}
+    assert {path.name for path in (tmp_path / "none").iterdir()} == {
+        "book.json",
+        "replay.json",
+        "software.json",
+        "summary.json",
+    }
     assert (none.end_equity, none.fills, none.orders) == (
         full.end_equity,
         full.metrics["fills"],

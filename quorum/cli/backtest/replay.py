@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
@@ -13,7 +14,7 @@ from quorum.cli.options import Archive, AsJson, Cassette, End, LakeBook, Overrid
 from quorum.cli.printing import print_json, say
 from quorum.runtime.garbage_collection import gc_paused
 from quorum.runtime.interrupt import INTERRUPTED
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
@@ -149,13 +150,15 @@ def audit(
         bool,
         typer.Option("--archive-changed", help="Trust what the summary says about the archive's files and records."),
     ] = False,
+    as_json: AsJson = False,
 ) -> None:
     """Repeat a run and check that it gives the same log.
 
     Lists what this proves and what is taken on trust. A replay is repeated in full, including the simulated exchange;
     no model is asked. A live session is repeated from the inputs in its journal. Your strategy's targets are read from
     the journal; with --code it runs again, and must state the same ones. Exits 1 at the first difference, and 4 if the
-    desk failed in the run and fails again, or if your code raises an exception.
+    desk failed in the run and fails again, or if your code raises an exception. If other code wrote the log, the first
+    line says which, and how to get it.
 
     A LAKE is a folder or s3://BUCKET/PREFIX, and needs no broker. The audit names the last entry of which it has all
     events. It exits 1 if a file of the book is damaged, or if a topic ends over 15 minutes before the others.
@@ -166,9 +169,12 @@ def audit(
 
     Example: quorum audit runs/rsi --code rsi.py
     """
+    from msgspec.structs import asdict
+
     from quorum.connectors.store.protocol import place_of
     from quorum.display.console import staged_progress
     from quorum.replay.audit.run import audit as repeat
+    from quorum.replay.audit.software import compare_software
     from quorum.storage.rundir import open_run
     from quorum.streams.lake.source import is_lake, open_source
 
@@ -177,12 +183,26 @@ def audit(
     place = None if archive is None else place_of(archive)
     with open_source(run, book, measured=False) as (folder, session):
         root = open_run(folder).root
-        with gc_paused(), staged_progress() as show:
-            on_progress = partial(show, "rebuilding")
-            audited = repeat(root, place, code or (), archive_changed=archive_changed, on_progress=on_progress)
+        software = compare_software(root)
+        if software.notice and not as_json:
+            say(software.notice)
+            sys.stdout.flush()  # before any error
+        try:
+            with gc_paused(), staged_progress() as show:
+                on_progress = partial(show, "rebuilding")
+                audited = repeat(root, place, code or (), archive_changed=archive_changed, on_progress=on_progress)
+        except QuorumError as error:
+            if as_json:
+                print_json({"software": software, "error": str(error)})
+            raise
     if session:
         audited = session.qualify(audited)
-    _print_audit(run, audited)
+    if as_json:
+        found = asdict(audited)
+        failure = found.pop("failure")
+        print_json({"software": software, "error": failure and str(failure), **found})
+    else:
+        _print_audit(run, audited)
     if audited.failure:
         raise audited.failure
 

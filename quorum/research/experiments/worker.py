@@ -6,10 +6,8 @@ A job has digests of everything besides its book that the result depends on: cod
 from __future__ import annotations
 
 import faulthandler
-from contextlib import suppress
 from functools import cache
 from hashlib import sha256
-from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from socket import gethostname
 from typing import NamedTuple
@@ -19,6 +17,7 @@ from msgspec.structs import replace
 import quorum
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.files.untrusted_paths import file_sha256
+from quorum.replay.provenance import library_versions
 from quorum.replay.settings import Sources
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.research.experiments.sweep import SharedData, archive_settings
@@ -90,10 +89,6 @@ def _shared_data(job: Job, book: Book) -> SharedData:
     return _loaded[key]
 
 
-LIBRARIES = ("numpy", "textblob", "vaderSentiment", "scikit-learn", "xgboost", "lightgbm", "torch")
-"""Libraries whose version may change what a voter or a user's model answers."""
-
-
 @cache
 def code_digest() -> str:
     """Return a digest of all that a replay runs. Unlike `this_software`, it covers exchange, voters and metrics."""
@@ -103,9 +98,8 @@ def code_digest() -> str:
         for path in sorted(root.rglob("[!.]*")):
             if path.is_file() and "__pycache__" not in path.parts:
                 digest.update(f"{path.relative_to(root).as_posix()}{file_sha256(path)}".encode())
-    for name in LIBRARIES:
-        with suppress(PackageNotFoundError):
-            digest.update(f"{name} {version(name)}".encode())
+    for name, version in library_versions().items():
+        digest.update(f"{name} {version}".encode())
     return digest.hexdigest()
 
 

@@ -4,14 +4,15 @@
 #     docker compose up --build --detach
 #     docker compose exec web quorum ops token --link   # logs you in to the web UI
 #
-# QUORUM_BOOK selects a book in the folder QUORUM_BOOKS, and each `up` applies the edits of that file without asking.
+# The file .env selects a book and holds its keys: see .env.example and docs/compose.md. Each `up` applies the book's
+# edits without asking. A variable without a value below comes from .env, and reaches only the service that lists it.
 # Ports are published only on 127.0.0.1, because no service but the web UI requires a login.
 
 name: quorum
 
 x-worker: &worker
-  build: .
   image: quorum:local
+  pull_policy: never # the service `sequencer` builds it
   restart: unless-stopped
   init: true
   read_only: true
@@ -21,7 +22,7 @@ x-worker: &worker
   environment: &environment
     QUORUM_KAFKA_BOOTSTRAP: kafka:19092
     QUORUM_KAFKA_NAMESPACE: ${QUORUM_KAFKA_NAMESPACE:-}
-    QUORUM_HEALTH_NAMES: sequencer,desk,strategy,gateway,executor,feed,archiver,alerts # host names that Prometheus scrapes
+    QUORUM_HEALTH_NAMES: sequencer,desk,strategy,gateway,executor,feed,archiver,alerts,bars,sentiment,venue # what Prometheus scrapes
     QUORUM_TRUST_DIR: /trusted # outlives the container: strategies need their old files, and the key of their states
   volumes:
     - ${QUORUM_BOOKS:-./examples}:/books:ro
@@ -93,6 +94,10 @@ services:
 
   sequencer:
     <<: *worker
+    build:
+      context: .
+      args:
+        QUORUM_COMMIT: ${QUORUM_COMMIT:-}
     command: [ops, worker, sequencer, "/books/${QUORUM_BOOK:-live.yaml}", --worker, sequencer-1, --host, 0.0.0.0, --port, "9100"]
 
   desk:
@@ -106,15 +111,66 @@ services:
   gateway:
     <<: *worker
     command: [ops, worker, gateway, "/books/${QUORUM_BOOK:-live.yaml}", --worker, gateway-1, --host, 0.0.0.0, --port, "9100"]
+    env_file: [{path: .env.gateway, required: false}] # for keys with other names
+    environment:
+      <<: *environment
+      QUORUM_KEYS:
+      ANTHROPIC_API_KEY:
+      CEREBRAS_API_KEY:
+      DEEPSEEK_API_KEY:
+      FIREWORKS_API_KEY:
+      GEMINI_API_KEY:
+      GROQ_API_KEY:
+      MISTRAL_API_KEY:
+      MOONSHOT_API_KEY:
+      OPENAI_API_KEY:
+      OPENROUTER_API_KEY:
+      TOGETHER_API_KEY:
+      XAI_API_KEY:
 
   executor:
     <<: *worker
-    command: [ops, worker, executor, "/books/${QUORUM_BOOK:-live.yaml}", --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, executor, --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
 
-  # The feeds that the book implies. Instruments at @testvenue get an invented market, which plays in this container.
+  # The executor of an account at a venue, which may hold REAL MONEY.
+  venue:
+    extends: executor
+    profiles: [venue]
+    command: >-
+      ops worker executor "/books/${QUORUM_BOOK:-live.yaml}" --venue "${VENUE:-}" ${VENUE_OPTIONS:-}
+      --worker venue-1 --host 0.0.0.0 --port 9100
+    environment: # a list, because Compose replaces no variables in the keys of a map
+      - QUORUM_VENUE_${VENUE_ACCOUNT:-}_KEY=${VENUE_KEY:-}
+      - QUORUM_VENUE_${VENUE_ACCOUNT:-}_SECRET=${VENUE_SECRET:-}
+      - QUORUM_VENUE_${VENUE_ACCOUNT:-}_PASSWORD=${VENUE_PASSWORD:-}
+
+  # The feeds that the book implies, and all in QUORUM_FEEDS. The invented market of @testvenue plays in this container.
   feed:
     <<: *worker
-    command: [ops, worker, feed, "/books/${QUORUM_BOOK:-live.yaml}", --worker, feed-1, --host, 0.0.0.0, --port, "9100"]
+    command: >-
+      ops worker feed "/books/${QUORUM_BOOK:-live.yaml}" ${QUORUM_FEEDS:+--feeds "/books/$QUORUM_FEEDS"}
+      --worker feed-1 --host 0.0.0.0 --port 9100
+    env_file: [{path: .env.feed, required: false}] # for keys with other names
+    environment:
+      <<: *environment
+      QUORUM_KEYS:
+      APCA_API_KEY_ID:
+      APCA_API_SECRET_KEY:
+      FINNHUB_API_KEY:
+      FRED_API_KEY:
+      NEWSAPI_KEY:
+      QUORUM_WEBHOOK_SECRET:
+      X_BEARER_TOKEN:
+
+  sentiment:
+    <<: *worker
+    command: [ops, worker, sentiment, --worker, sentiment-1, --host, 0.0.0.0, --port, "9100"]
+
+  # Builds bars from trades for your own consumers. A book needs none of them, because its desk builds its own.
+  bars:
+    <<: *worker
+    profiles: [bars]
+    command: [ops, worker, bars, --worker, bars-1, --host, 0.0.0.0, --port, "9100"]
 
   # Starts or changes the book, and exits.
   book:
@@ -132,6 +188,10 @@ services:
     <<: *worker
     command: [serve, --live, --host, 0.0.0.0, --url, "http://127.0.0.1:8600", --port, "8600"]
     ports: ["127.0.0.1:8600:8600"]
+    environment: &lake
+      <<: [*environment, *key]
+      AWS_ENDPOINT_URL_S3: http://store:8333
+      AWS_REGION: us-east-1
     depends_on: *started
     healthcheck:
       <<: *health
@@ -140,10 +200,7 @@ services:
   archiver:
     <<: *worker
     command: [ops, worker, archiver, --lake, "s3://quorum/lake", --worker, archiver-1, --host, 0.0.0.0, --port, "9100"]
-    environment:
-      <<: [*environment, *key]
-      AWS_ENDPOINT_URL_S3: http://store:8333
-      AWS_REGION: us-east-1
+    environment: *lake
     depends_on:
       kafka:
         condition: service_healthy

@@ -2,7 +2,7 @@
 
 Fields are in order of declaration, defaults are left off, decimals are strings and maps are sorted by key. Decoding is
 strict: invalid records are refused with the event, the field and the reason. Records of older versions are first
-converted by upcasters.
+converted by upcasters, and those of other serializers by `schemas.dialects`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import msgspec
 
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check, check_read
+from quorum.schemas.dialects import FAUST_FIELD, from_faust, unframed
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.fields import PLAIN_DECIMAL
 from quorum.schemas.topics import EVENT_TYPES
@@ -42,6 +43,7 @@ _PATH = re.compile(r" - at `\$\.?(?P<field>.*)`$", re.DOTALL)
 _NAMED = re.compile(r"Object (?P<what>missing required|contains unknown) field `(?P<field>.*)`$", re.DOTALL)
 _STRING = re.compile(rb'"((?:[^"\\]|\\.)*+)"(\s*:)?', re.DOTALL)
 _PLAIN_DECIMAL = re.compile(PLAIN_DECIMAL)
+_FAUST_MARK = f'"{FAUST_FIELD}"'.encode()
 
 
 class _Head(msgspec.Struct, frozen=True):
@@ -97,8 +99,20 @@ class Catalogue:
         """Decode an event that was validated before `encode` wrote it. Only msgspec's own checks are repeated."""
         return self._decoder.decode(payload)
 
+    def plain_json(self, payload: bytes) -> bytes:
+        """Return a record without what Schema Registry or Faust have added. Raises RefusedError if that fails."""
+        payload = unframed(payload)
+        if _FAUST_MARK not in payload:
+            return payload
+        try:
+            kind = self._types.get(str(_head_decoder.decode(payload).type))
+            return payload if kind is None else msgspec.json.encode(from_faust(_parsed(payload), kind))
+        except UNREADABLE as error:
+            raise _refusal("record", "", error) from None
+
     def _read(self, payload: bytes) -> Event:
         """Decode a record that is not canonical: written by another program, of an older version, or invalid."""
+        payload = self.plain_json(payload)
         kind, version, event_id = self._head(payload)
         current = self._versions[self._types[kind]]
         present = payload
@@ -113,7 +127,9 @@ class Catalogue:
         except UNREADABLE as error:
             raise _broken_bound(self._types[kind], present, event_id) or _refusal(kind, event_id, error) from None
         check(event)
-        alteration = _alteration(record, msgspec.json.decode(encode(event)))
+        if len(canonical := encode(event)) > MAX_RECORD_BYTES:  # it might not fit into a record of the journal
+            raise RefusedError(kind, "", f"is longer than {MAX_RECORD_BYTES:,} bytes once written in full", event_id)
+        alteration = _alteration(record, msgspec.json.decode(canonical))
         if alteration is not None:
             raise RefusedError(kind, *alteration, event_id)
         return event
@@ -225,3 +241,4 @@ def _refusal(kind: str, event_id: str, error: Exception) -> RefusedError:
 CATALOGUE = Catalogue(EVENT_TYPES, UPCASTERS)
 decode = CATALOGUE.decode
 decode_own = CATALOGUE.decode_own
+plain_json = CATALOGUE.plain_json

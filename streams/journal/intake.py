@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
+from contextlib import suppress
 from itertools import filterfalse
 
 import msgspec
@@ -21,7 +22,7 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.codec import decode
+from quorum.schemas.codec import UNREADABLE, decode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved, Command
 from quorum.schemas.events.execution import OrderFilled
@@ -95,7 +96,9 @@ def head_of(value: bytes | None) -> Head:
     """Return the head of a record."""
     try:
         return _read_head(value or b"")
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except UNREADABLE:
+        with suppress(*UNREADABLE, RefusedError):
+            return _read_head(plain_json(value or b""))
         return Head()
 
 

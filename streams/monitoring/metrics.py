@@ -7,16 +7,28 @@ books cover only the books on this worker; `DeskMeter.forget` removes them when 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol, get_args
 
 import prometheus_client as prometheus
 
 from quorum.agents.running import RunningBook
+from quorum.reports.state import Money, State
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
+from quorum.schemas.events.decisions import (
+    BreakerReset,
+    BreakerTripped,
+    ConsensusFailed,
+    ConsensusReached,
+    NewsDiscarded,
+    NewsFlagged,
+    NewsVetted,
+    QuestionScreened,
+    TradeApproved,
+    TradeRejected,
+)
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
@@ -39,6 +51,7 @@ ENTRIES = Total("quorum_journal_entries", "Journal entries written.", ["book"])
 SEQUENCER_LAG = Gauge(
     "quorum_sequencer_lag_offsets", "Input offsets not yet sequenced.", ["journal", "topic", "partition"]
 )
+BLOCKED = Gauge("quorum_partition_blocked", "1 while an open transaction blocks it.", ["topic", "partition"])
 DESK_EVENTS = Total("quorum_desk_events", "Events published by the desk.", ["book", "type"])
 DESK_SEQ = Gauge("quorum_desk_seq", "Last journal entry processed.", ["book"])
 DESK_TIME = Gauge("quorum_desk_entry_time_seconds", "Time of the last entry processed.", ["book"])
@@ -55,6 +68,13 @@ STALE = Gauge("quorum_book_stale_instruments", "Instruments without a current pr
 OPENS = Gauge("quorum_book_opens_time_seconds", "Next open while all its markets are closed; otherwise 0.", ["book"])
 POSITION = Gauge("quorum_book_position", "Signed quantity held.", ["book", "instrument"])
 BREAKER = Gauge("quorum_breaker_open", "1 while it blocks new risk.", ["book", "key", "rule"])
+STATE = Gauge("quorum_book_state", "1 for the book's state, as `quorum status` names it.", ["book", "state", "money"])
+STOP = Gauge("quorum_book_stop", "Price of a position's widest stop.", ["book", "instrument", "kept"])
+TEXTS = Total("quorum_ingestion_texts", "Texts vetted, discarded or flagged.", ["book", "outcome", "reason"])
+VOTES = Total("quorum_consensus_votes", "Ended votes, by their action or why they had none.", ["book", "outcome"])
+DECISIONS = Total("quorum_risk_decisions", "Trades approved, or rejected by a limit.", ["book", "outcome", "limit"])
+CLAMPS = Total("quorum_risk_clamps", "Approved trades that a limit has made smaller.", ["book", "limit"])
+TRIPS = Total("quorum_breaker_trips", "Times that a breaker has opened or was extended.", ["book", "rule", "action"])
 VERDICTS = Total("quorum_verdicts", "Verdicts and failures, by outcome.", ["model", "outcome"])
 VERDICT_S = Histogram("quorum_verdict_seconds", "Latency of verdicts.", ["model"], buckets=SLOW_S)
 VERDICT_USD = Total("quorum_verdict_cost_usd", "Cost of verdicts.", ["model"])
@@ -83,6 +103,8 @@ ARCHIVED_BYTES = Total("quorum_archived_bytes", "Bytes in the lake's new segment
 SEGMENTS = Total("quorum_archived_segments", "Segments added to the lake.", ["topic"])
 UNARCHIVED_S = Gauge("quorum_unarchived_age_seconds", "Age of the oldest record not yet archived.", ["topic"])
 CLOCK_JUMP = Gauge("quorum_clock_jump_seconds", "How far this machine's clock is ahead of the workers' time.")
+UNSAFE_SETTINGS = Gauge("quorum_topic_settings_unsafe", "Settings of topics that can lose records.")
+UNCHECKED_TOPICS = Gauge("quorum_topic_settings_unchecked", "1 if the settings of some topics cannot be read.")
 RESTARTS = Total("quorum_part_restarts", "Restarts of the worker's parts.", ["part"])
 OF_CHILDREN: dict[str, list[prometheus.Metric]] = {}
 """What each of the worker's other processes has last reported."""
@@ -153,15 +175,26 @@ class ShownBook(Protocol):
     running: RunningBook
 
 
+class Standing(NamedTuple):
+    """A book's state, the money at stake, and its widest stops by instrument and by where they are kept."""
+
+    state: State
+    money: Money
+    stops: Mapping[tuple[str, str], float]
+
+
+_STANDINGS: dict[str, Standing] = {}
+"""What the gauges show of each book. It seldom changes, and comparing is cheaper than setting them."""
+
+
 class DeskMeter:
     """Metrics of one partition's desk. Events that are sent again after a restart update gauges but not counters."""
 
     def __init__(self, partition: int) -> None:
         """`partition` is the number of the journal partition."""
         self._partition = str(partition)
-        self._emitted: Counter[tuple[str, str]] = Counter()
+        self._counts: Counter[tuple[prometheus.Counter, str, tuple[str, ...]]] = Counter()
         self._orders: list[tuple[str, int]] = []
-        self._urgent: list[Event] = []
 
     def processed(self, book: str, seq: int, now: int, emitted: Sequence[Event]) -> None:
         """Remember the events that a book emitted for entries up to `seq`, observed at `now`, in ns."""
@@ -169,26 +202,20 @@ class DeskMeter:
         DESK_TIME.labels(book).set(now / NS_PER_S)
         for event in emitted:
             kind = type(event)
-            self._emitted[book, kind.__name__] += 1
+            for counter, labels in _counters_of(event):
+                self._counts[counter, book, labels] += 1
             if kind is OrderRequested:
                 self._orders.append((book, event.observed_at))
-            elif kind is ProcessingFailed or kind is AlertRaised:
-                self._urgent.append(event)
             show = _SHOWN.get(kind)
             if show is not None:
                 show(event)
 
     def sent(self, now: int) -> None:
         """Count the remembered events. At `now`, in ns, all of them have been delivered."""
-        for (book, kind), count in self._emitted.items():
-            DESK_EVENTS.labels(book, kind).inc(count)
+        for (counter, book, labels), count in self._counts.items():
+            counter.labels(book, *labels).inc(count)
         for book, observed_at in self._orders:
             TICK_TO_ORDER.labels(book).observe(max(0, now - observed_at) / NS_PER_S)
-        for event in self._urgent:
-            if isinstance(event, ProcessingFailed):
-                FAILURES.labels(event.book, event.agent).inc()
-            elif isinstance(event, AlertRaised):
-                ALERTS.labels(event.book, event.severity).inc()
         self._clear()
 
     def caught_up(self, hosts: Iterable[ShownBook]) -> None:
@@ -204,14 +231,44 @@ class DeskMeter:
     def forget(self, books: Iterable[str]) -> None:
         """Remove the gauges of books that have left this worker."""
         names = set(books)
-        for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, PRICE_TIME, STALE, OPENS, POSITION, BREAKER):
+        for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, PRICE_TIME, STALE, OPENS, POSITION, BREAKER, STATE, STOP):
             remove_series(gauge, names)
+        for name in names:
+            _STANDINGS.pop(name, None)
         remove_series(DESK_LAG, {self._partition})
 
     def _clear(self) -> None:
-        self._emitted.clear()
+        self._counts.clear()
         self._orders.clear()
-        self._urgent.clear()
+
+
+def _counters_of(event: Event) -> Iterator[tuple[prometheus.Counter, tuple[str, ...]]]:  # noqa: C901 - a table
+    """Yield the counters that a desk's event adds to, each with its labels after the book."""
+    yield DESK_EVENTS, (type(event).__name__,)
+    match event:
+        case NewsVetted():
+            yield TEXTS, ("vetted", "")
+        case NewsDiscarded():
+            yield TEXTS, ("discarded", event.reason)
+        case NewsFlagged():
+            yield TEXTS, ("flagged", event.reason)
+        case ConsensusReached():
+            yield VOTES, (event.action,)
+        case ConsensusFailed():
+            yield VOTES, (event.reason,)
+        case QuestionScreened():
+            yield VOTES, ("screened",)
+        case TradeApproved():
+            yield DECISIONS, ("approved", "")
+            yield from ((CLAMPS, (clamp.limit,)) for clamp in event.clamps)
+        case TradeRejected():
+            yield DECISIONS, ("rejected", event.limit)
+        case BreakerTripped():
+            yield TRIPS, (event.rule, event.action)
+        case ProcessingFailed():
+            yield FAILURES, (event.agent,)
+        case AlertRaised():
+            yield ALERTS, (event.severity,)
 
 
 class FeedMeter:
@@ -263,6 +320,22 @@ def show_value(progress: JournalProcessed) -> None:
         PRICE_TIME.labels(progress.book).set(value.priced_at / NS_PER_S)
         STALE.labels(progress.book).set(value.stale_count)
         OPENS.labels(progress.book).set(value.opens_at / NS_PER_S)
+
+
+def show_standing(book: str, standing: Standing) -> None:
+    """Set the gauges of a book's state and stops, and remove the series that no longer apply."""
+    before = _STANDINGS.get(book)
+    if standing == before:
+        return
+    if before and before.money != standing.money:
+        remove_series(STATE, {book})
+    for state in get_args(State):
+        STATE.labels(book, state, standing.money).set(state == standing.state)
+    for labels, price in standing.stops.items():
+        STOP.labels(book, *labels).set(price)
+    for labels in before.stops.keys() - standing.stops.keys() if before else ():
+        STOP.remove(book, *labels)
+    _STANDINGS[book] = standing
 
 
 def show_book(host: ShownBook) -> None:

@@ -40,6 +40,13 @@ def money_of(accounts: Iterable[Account | _Account]) -> Money:
     return next((each for each in ranked if each in found), "paper")
 
 
+def price_state(value: BookValue | None) -> State:
+    """Return the state of a book that nothing has halted."""
+    if value and value.stale:
+        return "stale prices" if value.priced_at else "no prices"
+    return "market closed" if value and value.opens_at else "running"
+
+
 class _Instrument(msgspec.Struct):
     id: str
     tick_size: Decimal | None = None
@@ -80,6 +87,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Ids of commands that the sequencer has refused, so that no desk sees them unless they are sent again."""
     missing_topics: set[str] = set()
     """Topics of its log that do not exist."""
+    blocked: str = ""
+    """The sentence about partitions in which an open transaction may hold back its records."""
     has_settings: bool = False
     is_moving: bool = False
     """Whether its embedded log is sealed, and it does not run on Kafka yet."""
@@ -289,11 +298,7 @@ class BookView(msgspec.Struct, kw_only=True):
         """Return a projection's status, unless the desk still holds something after a kill, or cannot trade."""
         if status == "killed" and (self.desk_orders or self.desk_positions or not self.knows_positions):
             return "closing"
-        if status != "running" or (value := self.valuation) is None:
-            return status
-        if value.stale:
-            return "stale prices" if value.priced_at else "no prices"
-        return "market closed" if value.opens_at else status
+        return price_state(self.valuation) if status == "running" else status
 
     @property
     def mark(self) -> Mark | None:

@@ -2,17 +2,11 @@
 
 from __future__ import annotations
 
-from typing import get_args
-
 import msgspec
 
-from quorum.reports.state import State
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.metrics import Gauge
+from quorum.streams.monitoring.metrics import Standing, show_standing
 from quorum.streams.ops.status import BookStatus
-
-STATE = Gauge("quorum_book_state", "1 for the state that `quorum status` shows.", ["book", "state", "money"])
-STOP = Gauge("quorum_book_stop", "Price of a position's widest stop.", ["book", "instrument", "kept"])
 
 
 class StatusBoard:
@@ -20,24 +14,18 @@ class StatusBoard:
 
     def __init__(self, health: Health) -> None:
         self._status: BookStatus | None = None
-        self._stops: dict[tuple[str, str, str], float] = {}
         health.show("book", lambda: msgspec.to_builtins(self._status))
         health.probe("book", self._why_not_ready)
 
     def update(self, status: BookStatus) -> None:
         """Show a newer status."""
-        for state in get_args(State):
-            STATE.labels(status.book, state, status.money).set(state == status.state)
-        stops: dict[tuple[str, str, str], float] = {
-            (status.book, each.instrument, each.stop_kept): float(each.stops[0 if each.quantity > 0 else -1])
+        stops: dict[tuple[str, str], float] = {
+            (each.instrument, each.stop_kept): float(each.stops[0 if each.quantity > 0 else -1])
             for each in status.holdings
             if each.stops
         }
-        for labels, price in stops.items():
-            STOP.labels(*labels).set(price)
-        for labels in self._stops.keys() - stops.keys():
-            STOP.remove(*labels)
-        self._status, self._stops = status, stops
+        show_standing(status.book, Standing(status.state, status.money, stops))
+        self._status = status
 
     def _why_not_ready(self) -> str:
         if (status := self._status) is None:

@@ -5,23 +5,13 @@ from __future__ import annotations
 import json
 import re
 
-import yaml
-
 from tests.cli.commands import ROOT, quorum
-from tests.infra.commands import parse, worker_roles
+from tests.infra.commands import parse
 
 
 def words(literal: str) -> list[str]:
     """Return the quoted words in a template's or Terraform's list, with a number for each expression."""
     return [word or "1" for word in re.findall(r'"([^"]*)"|tostring\([\w.]+\)|[\w$.\[\]]*\w\]?', literal)]
-
-
-def test_compose_starts_commands_that_exist() -> None:
-    with_defaults = re.sub(r"\$\{\w+:-(.+?)}", r"\1", (ROOT / "docker-compose.yml").read_text("utf-8"))
-    services = yaml.safe_load(with_defaults)["services"]
-    roles = {parse(each["command"]).get("role") for each in services.values() if "build" in each} - {None}
-    assert roles
-    assert roles <= worker_roles()
 
 
 def test_the_image_starts_a_command_that_exists() -> None:

@@ -4,21 +4,28 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
-import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
 
+from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
+from quorum.connectors.feeds.settings import load_feeds
+from quorum.connectors.keys import DEFAULT_VARIABLES, MODEL_SERVICES
+from quorum.storage.book.files import load_book
 from quorum.streams.live import ROLES
 from quorum.streams.monitoring.metrics import REGISTRY
 from quorum.streams.monitoring.pages import NAMES_ENV
 from tests.architecture.tree import linked
+from tests.compose import resolved_services
+from tests.infra.commands import parse, worker_roles
 
 ROOT = Path(__file__).parents[2]
-WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts"}
+WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts", "bars", "sentiment", "venue"}
+MODEL_KEYS = {f"{name.upper()}_API_KEY" for name in MODEL_SERVICES}
+FEED_KEYS = {name for names in DEFAULT_VARIABLES.values() for name in names} - MODEL_KEYS
+VENUE_KEYS = {"VENUE_KEY", "VENUE_SECRET", "VENUE_PASSWORD"}
 PINNED = re.compile(r"[a-z/]+:v?\d+(?:[.]\d+)+(?:-[a-z-]+)?@sha256:[0-9a-f]{64}")
 
 
@@ -28,21 +35,40 @@ def composition() -> dict[str, Any]:
     return found
 
 
-def test_docker_compose_accepts_the_file() -> None:
-    docker = shutil.which("docker")
-    if docker is None or subprocess.run([docker, "compose", "version"], capture_output=True, check=False).returncode:
-        pytest.skip("no Docker Compose: `docker compose config` was not asked about docker-compose.yml")
-    checked = subprocess.run(
-        [docker, "compose", "config", "--quiet"], cwd=ROOT, capture_output=True, text=True, check=False
-    )
-    assert checked.returncode == 0, checked.stderr
+@pytest.fixture(scope="module")
+def services(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
+    """All of Quorum's services, with every line of .env.example in use, and with every key that Quorum knows."""
+    example = dict(re.findall(r"^#(\w+)=(.*)$", (ROOT / ".env.example").read_text("utf-8"), re.MULTILINE))
+    keys = {name: f"private {name}" for name in (*MODEL_KEYS, *FEED_KEYS, *VENUE_KEYS, "UNRELATED_KEY")}
+    given = example | keys | {"COMPOSE_PROFILES": "alerts,bars,venue", "VENUE_OPTIONS": "--confirm mine"}
+    return resolved_services(tmp_path_factory.mktemp("compose"), "\n".join(map("=".join, given.items())))
+
+
+def test_each_key_reaches_only_the_service_that_uses_it(services: dict[str, Any]) -> None:
+    held = {name: set(re.findall(r"private (\w+)", json.dumps(each))) for name, each in services.items()}
+    expected = {"gateway": MODEL_KEYS, "feed": FEED_KEYS, "venue": VENUE_KEYS}
+    assert {name: keys for name, keys in held.items() if keys} == expected
+    assert services["venue"]["environment"]["QUORUM_VENUE_BYBIT_TESTNET_SECRET"] == "private VENUE_SECRET"
+    assert {name for name, each in services.items() if "AWS_ACCESS_KEY_ID" in each["environment"]} == {
+        "archiver",
+        "web",
+    }
+
+
+def test_the_example_settings_name_files_that_exist(services: dict[str, Any]) -> None:
+    feed, venue = (parse(services[name]["command"]) for name in ("feed", "venue"))
+    assert (feed["subject"], str(feed["feeds"])) == ("/books/live-vote.yaml", "/books/news-feeds.yaml")
+    assert (venue["venue"], venue["confirm"]) == ("bybit", "mine")
+    book, feeds = load_book(ROOT / "examples/live-vote.yaml"), load_feeds(ROOT / "examples/news-feeds.yaml")
+    assert not unfed(book, implied_feeds(book, feeds))
 
 
 def test_every_service_has_a_health_check_restart_policy_and_pinned_image(composition: dict[str, Any]) -> None:
-    for name, service in composition["services"].items():
+    for name, own in composition["services"].items():
+        service = composition["services"].get(own.get("extends"), {}) | own
         if name != "book":  # it exits
             assert (service["healthcheck"]["test"][0], service["restart"]) == ("CMD", "unless-stopped"), name
-        assert "build" in service or PINNED.fullmatch(service["image"]), name
+        assert service["image"] == "quorum:local" or PINNED.fullmatch(service["image"]), name
 
 
 def test_every_image_is_pinned_by_digest() -> None:
@@ -53,10 +79,9 @@ def test_every_image_is_pinned_by_digest() -> None:
         assert [image for image in images if not PINNED.fullmatch(image)] == [], file
 
 
-def test_every_role_has_a_worker(composition: dict[str, Any]) -> None:
-    commands = {name: service["command"] for name, service in composition["services"].items() if "build" in service}
-    assert commands.keys() == WORKERS | {"book", "web"}
-    assert [name for name in WORKERS if commands[name][:3] != ["ops", "worker", name]] == []
+def test_every_role_has_a_worker_whose_command_exists(services: dict[str, Any]) -> None:
+    roles = {name: parse(each["command"]).get("role") for name, each in services.items()}
+    assert roles == {role: role for role in worker_roles()} | {"venue": "executor", "book": None, "web": None}
 
 
 def test_ports_are_published_only_on_localhost(composition: dict[str, Any]) -> None:
@@ -81,13 +106,13 @@ def test_kafka_has_the_same_version_with_and_without_docker(composition: dict[st
     assert f"<version>{version}</version>" in (ROOT / "deploy/kafka/pom.xml").read_text("utf-8")
 
 
-def test_prometheus_scrapes_every_worker(composition: dict[str, Any]) -> None:
+def test_prometheus_scrapes_every_worker(services: dict[str, Any]) -> None:
     settings = yaml.safe_load((ROOT / "deploy/prometheus/prometheus.yml").read_text("utf-8"))
-    targets = settings["scrape_configs"][0]["static_configs"][0]["targets"]
+    targets = [each for group in settings["scrape_configs"][0]["static_configs"] for each in group["targets"]]
     assert set(targets) == {f"{name}:9100" for name in WORKERS}
     for name in WORKERS:
-        assert name in composition["services"][name]["environment"][NAMES_ENV].split(",")
-        assert composition["services"][name]["command"][-1] == "9100"
+        assert name in services[name]["environment"][NAMES_ENV].split(",")
+        assert services[name]["command"][-1] == "9100"
 
 
 def test_the_dashboard_uses_only_existing_metrics() -> None:

@@ -18,15 +18,16 @@ from quorum.api.served_books import Sources
 from quorum.cli.live_connection import TELLTALE_TOPICS, live_logs
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.hours import TradingHours
-from quorum.schemas.events.control import BookPaused, TradeRequested
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import TOPICS
+from quorum.streams.desk.standing import standing_of
 from quorum.streams.kafka.cluster import ABSENT
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.metrics import REGISTRY
-from quorum.streams.ops.status import BookStatus, status_of
+from quorum.streams.monitoring.metrics import REGISTRY, Standing
+from quorum.streams.ops.status import OUT_OF_ORDER, BookStatus, status_of
 from quorum.streams.ops.status_board import StatusBoard
 from tests.agents.builders import BTC, ETH, make_book
 from tests.cli.commands import quorum
@@ -65,7 +66,26 @@ def status(rig: Rig, at: int = 0) -> BookStatus:
     assert health.readyz()[0] is not found.is_alarming
     assert REGISTRY.get_sample_value("quorum_book_equity", {"book": found.book}) == float(found.equity or 0)
     assert REGISTRY.get_sample_value("quorum_book_state", {"book": found.book, "state": found.state, "money": "paper"})
+    if found.state not in OUT_OF_ORDER:  # a desk on Kafka knows the other states by itself
+        host = rig.host.trading.desk
+        stops: dict[tuple[str, str], float] = {
+            (x.instrument, x.stop_kept): float(x.stops[0]) for x in found.holdings if x.stops
+        }
+        assert standing_of(host, host.processed()) == Standing(found.state, found.money, stops)
     return found
+
+
+def test_a_kill_removes_the_gauge_of_the_stop() -> None:
+    labels = {"book": MANUAL.name, "instrument": BTC, "kept": "simulated"}
+    with running(MANUAL) as rig:
+        rig.trade(20)
+        rig.command(TradeRequested, instrument=BTC, target="long", stop_price=900.0)
+        rig.trade(3)
+        assert float(status(rig).holdings[0].stops[0]) == REGISTRY.get_sample_value("quorum_book_stop", labels)
+        rig.command(KillSwitchPulled)
+        assert status(rig).state == "closing"
+        rig.trade(3)
+        assert (status(rig).state, REGISTRY.get_sample_value("quorum_book_stop", labels)) == ("killed", None)
 
 
 def test_equity_follows_a_quote_between_marks() -> None:

@@ -14,6 +14,7 @@ from quorum.agents.desk import Desk
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
+from quorum.schemas.events import decisions
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, ClockTicked
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
@@ -138,6 +139,28 @@ def test_counts_published_events_by_type_and_measures_order_latency(book: Book) 
     assert value("quorum_desk_entry_time_seconds", book=book.name) == T0 / 1e9
 
 
+def test_each_stage_of_the_desk_has_its_counters(book: Book) -> None:
+    clamp = msgspec.convert({"limit": "cash", "value": "1", "before": "2", "after": "1"}, decisions.Clamp)
+    emitted = [
+        *of(book, decisions.NewsVetted, decisions.NewsVetted),
+        *of(book, decisions.NewsFlagged, reason="injection"),
+        *of(book, decisions.ConsensusReached, action="BUY"),
+        *of(book, decisions.ConsensusFailed, reason="no_quorum"),
+        *of(book, decisions.TradeApproved, clamps=(clamp,)),
+        *of(book, decisions.TradeRejected, limit="cash"),
+        *of(book, BreakerTripped, rule="drawdown", action="close"),
+    ]
+    meter, name = DeskMeter(0), book.name
+    meter.processed(name, 9, T0, emitted)
+    meter.sent(T0)
+    assert value("quorum_ingestion_texts_total", book=name, outcome="vetted", reason="") == 2
+    assert value("quorum_ingestion_texts_total", book=name, outcome="flagged", reason="injection") == 1
+    assert [value("quorum_consensus_votes_total", book=name, outcome=x) for x in ("BUY", "no_quorum")] == [1, 1]
+    assert value("quorum_risk_decisions_total", book=name, outcome="rejected", limit="cash") == 1
+    assert value("quorum_risk_clamps_total", book=name, limit="cash") == 1
+    assert value("quorum_breaker_trips_total", book=name, rule="drawdown", action="close") == 1
+
+
 def test_gauges_show_the_newest_values(book: Book) -> None:
     meter = DeskMeter(0)
     (progress,), (moved,) = of(book, JournalProcessed), of(book, PositionChanged, instrument=BTC)
@@ -188,6 +211,7 @@ def test_removes_the_gauges_of_a_reassigned_book(book: Book) -> None:
     meter = DeskMeter(6)
     meter.processed(book.name, 1, T0, of(book, PositionChanged, BreakerTripped, ProcessingFailed))
     metrics.show_value(msgspec.structs.replace(full(JournalProcessed), book=book.name))
+    metrics.show_standing(book.name, metrics.Standing("running", "real", {(BTC, "unknown"): 95.0}))
     meter.lag(4)
     assert value("quorum_desk_lag_offsets", partition="6") == 4
     meter.forget([book.name])

@@ -240,8 +240,9 @@ def _events(kind: str, records: pa.Table, events: Sequence[Any], canonical: Sequ
     form = form_of(kind)
     keys, headers, values = (values_of(records[name]) for name in ("record_key", "headers", "value"))
     if form is None:
-        columns: Mapping[str, Sequence[Any]] = {**envelope(events), "event": values}
-        schema, exact = EVENTS, [True] * len(events)
+        lines = values if all(canonical) else [*map(encode, events)]  # SQL needs plain JSON, without a frame
+        columns: Mapping[str, Sequence[Any]] = {**envelope(events), "event": lines}
+        schema, exact = EVENTS, list(canonical)
     else:
         columns, restorable = form.to_columns(events)
         schema, exact = form.schema, list(map(and_, canonical, restorable))

@@ -19,7 +19,7 @@ from quorum.archive.reader.listing import ALWAYS
 from quorum.archive.reader.locate import LAKE, Root, lake_files
 from quorum.archive.reader.prefetching import prefetch
 from quorum.schemas.base import NS_PER_DAY, Event
-from quorum.schemas.codec import UNREADABLE, decode
+from quorum.schemas.codec import UNREADABLE, decode, plain_json
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.refusals import UNKNOWN_KEY, distinct_letters, reason_class
@@ -94,7 +94,7 @@ def _refused(letter: RecordRefused) -> Refused | None:
     if reason == UNKNOWN_KEY or len(place) != 3 or not (place[1] + place[2]).isdecimal():  # noqa: PLR2004
         return None
     try:
-        head = msgspec.json.decode(letter.payload, type=_Head)
-    except UNREADABLE:
+        head = msgspec.json.decode(plain_json(letter.payload), type=_Head)
+    except (*UNREADABLE, RefusedError):
         head = _Head("", letter.observed_at)
     return Refused(place[0], int(place[1]), int(place[2]), reason, head.key, head.observed_at)

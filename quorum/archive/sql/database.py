@@ -216,7 +216,7 @@ def scanned_schema(table: Table) -> pa.Schema:
 def _scanned(field: pa.Field) -> pa.DataType:
     if pa.types.is_dictionary(field.type):
         return field.type.value_type
-    return pa.string() if field.name in ("event", "value") else field.type
+    return pa.string() if field.name == "event" else field.type
 
 
 def _is_of(table: Table, key: str) -> bool:

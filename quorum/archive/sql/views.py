@@ -19,6 +19,7 @@ from quorum.archive.lake.columns import kind_of
 from quorum.archive.layout import EVENT_KINDS, SCHEMAS
 from quorum.archive.sql.tables import JOURNAL, TABLES, Table, sql_name
 from quorum.schemas.base import Event
+from quorum.schemas.dialects import FRAME_BYTES
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF
 
@@ -30,6 +31,9 @@ FILES = "files_"
 MACROS = ("CREATE MACRO utc(ns) AS make_timestamp_ns(ns)",)
 PLACE = 'partition, "offset", year, month, day, hour'
 """Last columns of every event's view in a lake."""
+_FRAMES = " ".join(f"WHEN '{first.hex()}' THEN value[{length + 1}:]" for first, length in FRAME_BYTES.items())
+_VALUE_AS_JSON = f"decode(CASE hex(value[1:1]) {_FRAMES} ELSE value END)::JSON"
+"""A record's original value, without Schema Registry's frame."""
 _MARKS: dict[type[Event], str] = {
     TradeTicked: "'/trade/'",
     QuoteTicked: "'/quote/'",
@@ -104,7 +108,7 @@ def _native(event: type[Event], kind: str) -> str:
     shared = {field.name for field in _fields(Event)}
     names = [field.name for field in _fields(event) if field.name not in shared]
     derived_id = f"key || {_MARKS[event]} || number" if event in _MARKS else "id"
-    json_field = "value::JSON ->> '$."
+    json_field = f"{_VALUE_AS_JSON} ->> '$."
     book, cause = (f"coalesce({json_field}{name}', '') AS {name}" for name in ("book", "cause"))
     seq = f"coalesce(({json_field}seq')::BIGINT, 0) AS seq"
     envelope = [f"coalesce({json_field}id', {derived_id}) AS id", "key", "occurred_at", "observed_at", book, seq, cause]

@@ -117,8 +117,11 @@ def _validate(file: Path) -> None:
 def _lines(stream: gzip.GzipFile | BufferedReader) -> Iterator[bytes]:
     """Yield lines without line endings. Oversized lines are cut just above the limit, so that `decode` refuses them."""
     from quorum.schemas.codec import MAX_RECORD_BYTES
+    from quorum.schemas.dialects import frame_length
 
     while line := stream.readline(MAX_RECORD_BYTES + 2):
+        while len(line) <= frame_length(line) and (more := stream.readline(MAX_RECORD_BYTES + 2)):
+            line += more  # a byte of the schema's id is 10, as a line break is
         rest = line
         while rest and not rest.endswith(b"\n"):
             rest = stream.readline(MAX_RECORD_BYTES)

@@ -19,6 +19,7 @@ from quorum.agents.common.order import SIGN, TRANSITIONS
 from quorum.agents.common.triggers import level_of, waits_above
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.dialects import plain_key
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.testkit.conformance.transcript import OVERDUE, Breach, Order, Step, Transcript
 
@@ -72,7 +73,7 @@ def _in_one_partition(seen: Transcript) -> Iterator[Breach]:
     """Every record's key is the book, and all its answers are in one partition."""
     name = seen.book.name.encode()
     for reply in seen.replies:
-        if reply.key != name:
+        if plain_key(reply.key) != name:
             yield reply.breach(f"the record's key is {reply.key!r}, not the book {name!r}")
         elif (other := reply.record.partition) != seen.replies[0].record.partition:
             yield reply.breach(f"partition {other}: the book's answers must be in one partition, to keep their order")

@@ -1,0 +1,75 @@
+"""The examples of users' own Faust agents run as workers, and lead to a vetted text and an order."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.decisions import NewsVetted
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.topics import DEAD_LETTERS, ORDERS, TOPIC_OF
+from quorum.storage.book.files import load_book
+from quorum.streams.kafka.reading import read_events
+from quorum.streams.kafka.settings import Kafka, partition_of
+from tests.integration.session import ROOT, Session
+from tests.serializers import framed
+
+BTC = "BTC/USD@testvenue"
+BOOK = f"""
+name: mine
+currency: USD
+instruments: [{{id: {BTC}}}]
+analysts: {{models: []}}
+strategy: {{rule: external, mode: advisory}}
+"""
+AVRO = b"\0\0\0\0\7\x06BTC"
+
+
+def rising_bar() -> BarClosed:
+    now = time.time_ns()
+    end = now - now % NS_PER_S
+    return BarClosed(
+        id=f"bar/{end}", key=BTC, occurred_at=end, observed_at=now, interval_ns=NS_PER_S,
+        open=100.0, high=100.1, low=100.0, close=100.1, volume=1e6,
+    )  # fmt: skip
+
+
+def test_the_example_agents_feed_a_book_from_framed_bars(kafka: Kafka, tmp_path: Path) -> None:
+    admin, headlines, n = AdminClient(kafka.client()), kafka.name("headlines"), partition_of("mine")
+    admin.create_topics([NewTopic(headlines, 1)])[headlines].result()
+    (book := tmp_path / "mine.yaml").write_text(BOOK)
+    with closing(Session(kafka, tmp_path)) as session, ExitStack() as stack:
+        stack.callback(admin.delete_topics, [headlines])
+        for name in ("faust_news", "faust_targets"):
+            command = [sys.executable, str(ROOT / f"examples/{name}.py"), "worker", "--without-web"]
+            log = stack.enter_context((tmp_path / f"{name}.log").open("wb"))
+            agent = subprocess.Popen(command, cwd=tmp_path, env=session.environment(), stdout=log, stderr=log)
+            stack.callback(stack.enter_context(agent).kill)
+        session.books = [book]
+        session.start("live", "--processes", "1")
+        session.wait_for_clocks(load_book(book))
+        headline = {"url": "u", "publisher": "wire", "title": "Bitcoin fees fall", "published_ns": time.time_ns()}
+        session.send("headlines", json.dumps(headline).encode())
+
+        def has_ordered() -> bool:
+            session.send("bars", AVRO, framed(BTC))  # it must stop neither the book nor the agent
+            session.send("bars", framed(rising_bar()), framed(BTC))
+            time.sleep(1)  # the length of a bar
+            return any(each.side == "buy" for each in read_events(kafka, ORDERS, n, OrderRequested))
+
+        session.wait_for("an order", has_ordered)
+        session.wait_for("the headline", lambda: any(read_events(kafka, TOPIC_OF[NewsVetted], n, NewsVetted)))
+    stop, entry, *_ = read_events(kafka, ORDERS, n, OrderRequested)
+    assert (entry.instrument, entry.side, stop.role, stop.protects) == (BTC, "buy", "stop", entry.id)
+    assert [each.source for each in read_events(kafka, TOPIC_OF[NewsVetted], n, NewsVetted)] == ["wire"]
+    letters = read_events(kafka, DEAD_LETTERS, 0, RecordRefused)
+    assert {(each.payload, "Avro or Protobuf" in each.reason) for each in letters} == {(AVRO, True)}

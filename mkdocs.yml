@@ -86,6 +86,7 @@ nav:
           - runbook/no-venue.md
           - runbook/broken-invariant.md
           - runbook/changed-shares.md
+          - runbook/blocked-partition.md
           - runbook/loss.md
           - runbook/open-breaker.md
           - runbook/waiting-trade.md

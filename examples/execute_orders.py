@@ -9,10 +9,11 @@ import os
 import sys
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any, cast
 
-from confluent_kafka import OFFSET_END, Consumer, KafkaError, Message, Producer, TopicPartition
+from confluent_kafka import OFFSET_END, Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
 
 BOOTSTRAP = os.environ.get("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:9092")
 NAMESPACE = os.environ.get("QUORUM_KAFKA_NAMESPACE", "")
@@ -63,11 +64,22 @@ class Executor:
         self.read_history(FILLS, self.apply)
         self.read_history("orders", self.process)
         self.consumer.assign([*books, *self.resume_at, *self.partitions_of("ticks", OFFSET_END)])
+        look_at = 0.0
         while True:
+            if time.monotonic() > look_at:
+                self.follow_added_partitions()
+                look_at = time.monotonic() + 5
             self.expire()
             message = self.consumer.poll(0.1)
             if message is not None and not is_end(message):
                 read(message, self.on_tick if message.topic() == f"{NAMESPACE}ticks" else self.process)
+
+    def follow_added_partitions(self) -> None:
+        """Read partitions that were added to `ticks` from their start. An instrument's prices may have moved there."""
+        known = self.consumer.assignment()
+        with suppress(KafkaException):  # no broker answers; look again later
+            if added := [each for each in self.partitions_of("ticks", 0) if each not in known]:
+                self.consumer.incremental_assign(added)
 
     def partitions_of(self, topic: str, offset: int) -> list[TopicPartition]:
         """Return all partitions of a topic."""

@@ -88,12 +88,18 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
     """Roles that read this topic, besides those that read every topic."""
     key: Literal["instrument", "book", "notice"] = "book"
     partitions: int = PARTITIONS
+    """Number that it is created with. Unless it `is_spread`, the workers need these, and write to no others."""
     retention_days: int = -1
     """Retention in days; -1 keeps records forever."""
     compacted: bool = False
     is_input: bool = False
     """Whether the sequencer merges this topic into the journal. All other topics except `sentiment`,
     `model-calls` and `notices` are derived from the journal."""
+
+    @property
+    def is_spread(self) -> bool:
+        """Whether it may have any number of partitions, all of which are written to."""
+        return self.key == "instrument" and (self.is_input or self.name == "sentiment")
 
 
 _FILLS = Topic(

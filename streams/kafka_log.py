@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from heapq import merge
+from operator import attrgetter
 from typing import TYPE_CHECKING
 from zlib import crc32
 
@@ -17,13 +20,22 @@ from quorum.streams.desk.snapshots import restore
 from quorum.streams.event_log import E, EventLog
 from quorum.streams.executor.topics import history
 from quorum.streams.kafka.admin import deployment
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import TIMEOUT_S, Reader, newest_first, offset_at, read_back, read_journal
+from quorum.streams.kafka.reading import (
+    TIMEOUT_S,
+    Reader,
+    newest_first,
+    newest_position,
+    offset_at,
+    read_back,
+    read_journal,
+)
 from quorum.streams.kafka.records import events_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, PARTITIONS_OF, Place, places_of
+from quorum.streams.kafka.topic_check import check_topics
+from quorum.streams.kafka.wire import BY_BOOK, Place
 from quorum.streams.ops.command_outcome import NOT_SENT, Outcome
 from quorum.streams.ops.topic_watcher import KafkaFollower, KafkaWatcher
 
@@ -57,6 +69,15 @@ class KafkaLog(EventLog):
     def why_failed(self, part: str, error: BaseException) -> str:
         return explain_failure(self.kafka, part, error)
 
+    def hazards(self) -> list[str]:
+        return check_topics(self.kafka).lines()
+
+    def admit(self, books: Sequence[str]) -> None:
+        if books and (findings := check_topics(self.kafka)).unsafe:
+            for book in books:
+                if book not in newest_position(self.kafka, partition_of(book)).seqs:
+                    findings.refuse(f"the new book {book}")
+
     def publisher(self, clock: Callable[[], int] = time.time_ns) -> Publisher:
         return Publisher(self.kafka, clock)
 
@@ -83,30 +104,40 @@ class KafkaLog(EventLog):
         return Outcome()
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
-        for place in self._reachable(_places(topic, book)):
+        for place in self._reachable(_places(self.kafka, topic, book)):
             for message in read_back(self.kafka, *place, 0):
                 yield from _events_in([message], topic, book)
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
-        for place in self._reachable(_places(topic, book)):
+        for place in self._reachable(_places(self.kafka, topic, book)):
             for block in newest_first(self.kafka, *place):
                 yield _events_in(block, topic, book)
 
     def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
-        """A stream counts as new if it is not among the last `MAX_SEARCHED` records of its partition."""
-        for topic, count in PARTITIONS_OF.items():
-            wanted = {stream for stream in streams if TOPIC_OF[stream[0]] == topic}
-            missing = set(wanted)
-            likely = {crc32(key.encode()) % count for _, key in wanted}  # as librdkafka partitions keys
-            for partition in sorted(range(count), key=lambda n: n not in likely):
-                searched = 0
-                for block in newest_first(self.kafka, topic, partition) if missing else ():
-                    found = [each for each in _events_in(block, topic, "") if (type(each), each.key) in wanted]
-                    yield from reversed(found)
-                    missing.difference_update((type(each), each.key) for each in found)
-                    searched += len(block)
-                    if not missing or searched >= MAX_SEARCHED:
-                        break
+        """A stream counts as new if it is not among the last `MAX_SEARCHED` records of any partition.
+
+        All are searched, because a key moves when partitions are added, and leaves older records behind.
+        """
+        places = current_places(self.kafka, (TOPIC_OF[kind] for kind, _ in streams))
+        used = [place for place, (low, high) in bounds_of(self.kafka, places).items() if high > low] if places else []
+        for topic, count in Counter(topic for topic, _ in places).items():
+            written_ms = {stream: 0 for stream in streams if TOPIC_OF[stream[0]] == topic}
+            likely = {crc32(key.encode()) % count for _, key in written_ms}  # as librdkafka partitions keys
+            ordered = sorted((place for place in used if place[0] == topic), key=lambda place: place[1] not in likely)
+            found = [[*self._search(place, written_ms)] for place in ordered]
+            yield from merge(*found, key=attrgetter("observed_at"), reverse=True)
+
+    def _search(self, place: Place, written_ms: dict[Stream, int]) -> Iterator[Event]:
+        """Yield some streams' events, newest first, while the partition may have one after `written_ms`. Update it."""
+        searched = 0
+        for block in filter(None, newest_first(self.kafka, *place)):
+            for message in reversed(block):
+                if (event := read_own(message, Event)) and (stream := (type(event), event.key)) in written_ms:
+                    written_ms[stream] = max(written_ms[stream], message.timestamp()[1])
+                    yield event
+            searched += len(block)
+            if block[0].timestamp()[1] <= min(written_ms.values()) or searched >= MAX_SEARCHED:
+                return
 
     def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
         start = 0 if host is None else restore(self.kafka, partition_of(book), {book: host})[book]
@@ -115,7 +146,7 @@ class KafkaLog(EventLog):
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
         """Search one partition after the other."""
         topic = TOPIC_OF[types[0]]
-        for place in self._reachable(places_of(TARGET_TOPICS if topic == TARGETS else [topic])):
+        for place in self._reachable(current_places(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):
             read = 0
             for block in newest_first(self.kafka, *place):
                 marked = (each for each in reversed(block) if any(mark in (each.value() or b"") for mark in marks))
@@ -149,12 +180,12 @@ class KafkaTail:
 
     def __init__(self, kafka: Kafka, topic: str, book: str, since: int) -> None:
         self._kafka, self._topic, self._book, self._since_ms = kafka, topic, book, since // NS_PER_MS
-        self._next = dict.fromkeys(_places(topic, book), 0)
+        self._next: dict[Place, int] = {}
         self._reader: Reader | None = None
 
     def catch_up(self) -> Iterator[list[Event]]:
-        bounds, waited_s = bounds_of(self._kafka, self._next), 0.0
-        while any(self._next[place] < end for place, (_, end) in bounds.items()):
+        bounds, waited_s = bounds_of(self._kafka, _places(self._kafka, self._topic, self._book)), 0.0
+        while any(self._next.get(place, 0) < end for place, (_, end) in bounds.items()):
             before = self._next
             yield self.poll(POLL_S)
             waited_s = waited_s + POLL_S if self._next == before else 0.0
@@ -163,16 +194,20 @@ class KafkaTail:
                 raise KafkaError(f"no records from {name} for {TIMEOUT_S:g} s; check the broker")
 
     def poll(self, wait_s: float) -> list[Event]:
+        if not self._next:
+            self._next = dict.fromkeys(_places(self._kafka, self._topic, self._book), 0)
         if self._since_ms:
             self._next = {place: offset_at(self._kafka, *place, self._since_ms) for place in self._next}
             self._since_ms = 0
         if self._reader is None:
-            self._reader = Reader(self._kafka, self._next, group="registry", reset="earliest", finds_ends=True)
+            self._reader = Reader(
+                self._kafka, self._next, group="registry", reset="earliest", finds_ends=True, follows=True
+            )
         try:
             records = self._reader.poll(wait_s, 1_000)
         except KafkaError as error:
             if isinstance(error, RecreatedError):
-                self._next = dict.fromkeys(self._next, 0)
+                self._next = {}
             self.close()  # the next reader repeats the records that came with the error
             raise
         self._next = dict(self._reader.offsets)
@@ -184,8 +219,8 @@ class KafkaTail:
             self._reader = None
 
 
-def _places(topic: str, book: str) -> list[Place]:
-    return [(topic, partition_of(book))] if book and topic in BY_BOOK else places_of([topic])
+def _places(kafka: Kafka, topic: str, book: str) -> list[Place]:
+    return [(topic, partition_of(book))] if book and topic in BY_BOOK else current_places(kafka, [topic])
 
 
 def _events_in(records: Sequence[Message], topic: str, book: str) -> list[Event]:

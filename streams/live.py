@@ -29,12 +29,15 @@ from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.journal.sequencer import Pace, Sequencer
 from quorum.streams.journal.sharing import Readers
+from quorum.streams.kafka import permissions
+from quorum.streams.kafka.blocked_partitions import TransactionWatch
 from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
+from quorum.streams.ops.status import about_prices
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.shutdown import END_S
 from quorum.streams.strategy.app import StrategyPart
@@ -133,6 +136,11 @@ class Worker:
             reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
             self._health.probe("kafka", lambda: reachability.reason)
             helpers |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
+        users = [role for role in permissions.ROLES if role in self._roles or role in self._extra_roles]
+        if topics := [topic for role in users for topic in permissions.read_by(role)]:
+            blockage = Probe(TransactionWatch(self._kafka, topics).report, EVERY_S)
+            self._health.probe("partitions", lambda: blockage.reason)
+            helpers["transactions"] = lambda: blockage
         if "desk" in self._roles:
             lag = JournalLag(
                 self._kafka,
@@ -141,6 +149,7 @@ class Worker:
                 lambda reason: self._desk.restart(reason) if self._desk else None,
             )
             self._health.probe("journal", lambda: "" if self._is_spare() else lag.reason())
+            self._health.probe("prices", lambda: self._desk.missing_prices() if self._desk else "")
             helpers["lag"] = lambda: lag
         return helpers
 
@@ -198,6 +207,13 @@ class DeskPart(FaustPart):
             return {}
         desks = self._agent.partitions
         return {n: desks[n].offset if n in desks else None for n in assigned}
+
+    def missing_prices(self) -> str:
+        """Return which books of this desk lack prices; empty if none does. Any thread may call this."""
+        desks = filter(None, map(self._agent.partitions.get, self.next_offsets()))
+        return "; ".join(
+            f"{book}: {about_prices(value)}" for desk in desks for book, value in desk.blind.copy().items()
+        )
 
     def restart(self, reason: str) -> None:
         """End the Faust application with an error, so that the worker starts another. Any thread may call this.

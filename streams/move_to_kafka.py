@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import chain
 from logging import getLogger
+from typing import cast
 
 from confluent_kafka import Producer
 
@@ -25,6 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import (
     BOOKS,
     CALLS,
@@ -36,10 +38,10 @@ from quorum.schemas.topics import (
     PAPER_FILLS,
     PROGRESS,
     STRATEGY_STATES,
-    TOPIC_OF,
     VERDICTS,
 )
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.desk.snapshots import produce_state
 from quorum.streams.embedded.host import Host, Trading
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import AlreadyRunningError, Row
@@ -52,7 +54,7 @@ from quorum.streams.kafka.reading import await_commits, newest_position, offset_
 from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
-from quorum.streams.kafka.wire import MOVED, OFFSET, PARTITIONS_OF, Position, frame_headers, pack
+from quorum.streams.kafka.wire import MOVED, OFFSET, PARTITIONS_OF, SPREAD, Position, frame_headers, pack
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.ops.command_signing import signed
@@ -191,7 +193,7 @@ class Move(Part):
         return MOVED, f"{self._name}/{position}".encode()
 
     def _partition_in(self, topic: str) -> int:
-        return self._partition % PARTITIONS_OF[topic]
+        return 0 if topic in SPREAD else self._partition % PARTITIONS_OF[topic]
 
     def _start_of_copies(self, topic: str) -> int:
         since_ms = (self._store.fact("sealed_at") - NS_PER_MIN) // NS_PER_MS
@@ -214,12 +216,13 @@ class Move(Part):
             await_commits(self._kafka, *place)
         ends = Offsets(*(high for _, high in map(bounds_of(self._kafka, places).__getitem__, places)))
         with transaction(producer):
-            for event in (trading.desk.processed(), trading.desk.saved(), trading.account.saved(ends)):
-                topic = self._kafka.name(TOPIC_OF[type(event)])
-                produce(producer, topic, event, self._partition, (OFFSET, b"%d" % ends.journal), mark)
+            end = (OFFSET, b"%d" % ends.journal)
+            produce(producer, self._kafka.name(PROGRESS), trading.desk.processed(), self._partition, end, mark)
+            for saved in (trading.desk.saved(), trading.account.saved(ends)):
+                produce_state(self._kafka, producer, saved, end, mark)
             if row := self._store.last(STRATEGY_STATES):  # it may be older, so the strategy looks through the copies
-                topic, start = self._kafka.name(STRATEGY_STATES), (OFFSET, b"%d" % self._start_of_copies(JOURNAL))
-                produce(producer, topic, self._store.event(row), self._partition, start, mark)
+                start = (OFFSET, b"%d" % self._start_of_copies(JOURNAL))
+                produce_state(self._kafka, producer, cast("StateSaved", self._store.event(row)), start, mark)
 
     def _announce(self) -> None:
         last, now = self._last_entry(), time.time_ns()

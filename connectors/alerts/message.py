@@ -27,6 +27,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "lake": ("the lake is behind", "lake"),
     "venue": ("orders do not reach the venue", "runbook/no-venue"),
     "broker": ("Kafka cannot be used", "runbook/no-kafka"),
+    "partition": ("a partition is blocked", "runbook/blocked-partition"),
     "disk": ("the log cannot be written", "paper"),
     "channel": ("alerts are not delivered", "operations"),
     "fill": ("a fill", ""),

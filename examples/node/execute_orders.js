@@ -182,7 +182,11 @@ async function take(event, partition) {
 }
 
 // Use a new consumer group at every start and commit no offsets: the answers record what has been done.
-const reader = () => kafka.consumer({ groupId: `${namespace}execute-orders-${process.pid}-${Date.now()}` });
+const reader = () =>
+  kafka.consumer({
+    groupId: `${namespace}execute-orders-${process.pid}-${Date.now()}`,
+    metadataMaxAge: 5000, // by default, it would find added partitions only after five minutes
+  });
 
 // Anyone who writes to a topic chooses its bytes, so report a bad record and go on. Errors of Kafka end the program.
 async function read({ topic: name, partition, message }, handle) {

@@ -22,6 +22,7 @@ NoticeKind = Literal[
     "lake",
     "venue",
     "broker",
+    "partition",
     "disk",
     "channel",
     "fill",

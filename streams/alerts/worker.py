@@ -1,4 +1,4 @@
-"""The role `alerts` on Kafka, which also reports roles without workers and an archiver that is behind.
+"""The role `alerts` on Kafka, which also reports roles without workers, a late archiver and unsafe topics.
 
 Of several workers, the one with the partition of `notices` delivers, and its transactional id fences the one before.
 """
@@ -8,7 +8,10 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import groupby
 from logging import getLogger
+from operator import attrgetter
+from zlib import crc32
 
 from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, KafkaException, Message
 
@@ -30,6 +33,8 @@ from quorum.streams.alerts.alerting import (
 from quorum.streams.alerts.conditions import Problem
 from quorum.streams.alerts.delivery import Dispatch
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
+from quorum.streams.kafka import topic_check
+from quorum.streams.kafka.blocked_partitions import TransactionWatch, about_blocked
 from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of, why_unreachable
 from quorum.streams.kafka.membership import Membership
@@ -38,6 +43,7 @@ from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, read_back
 from quorum.streams.kafka.records import is_moved, read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.topic_rules import sentences
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import Place, places_of
 from quorum.streams.kafka_log import KafkaLog
@@ -66,9 +72,12 @@ class Alerter(Alerting):
     def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
         super().__init__(KafkaLog(kafka), dispatch)
         self._kafka = kafka
+        self._transactions = TransactionWatch(kafka, (topic.name for topic in TOPICS))
         self._staffed: set[str] = set()
         self._lake_problems: list[Problem] = []
         self._lake_due_at = 0.0
+        self._topic_problems: list[Problem] = []
+        self._topics_due_at = 0.0
 
     def _open_outbox(self) -> Outbox:
         kafka, routes = self._kafka, self._dispatch.routes
@@ -86,7 +95,13 @@ class Alerter(Alerting):
                 yield reader.at_end.issuperset(_PLACES)
 
     def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
-        return self._role_problems(self._cluster, known)
+        yield from self._role_problems(self._cluster, known)
+        if time.monotonic() >= self._topics_due_at:
+            self._topic_problems = topic_problems(self._kafka, known)
+            self._topics_due_at = time.monotonic() + topic_check.EVERY_S
+        yield from self._topic_problems
+        for topic, blocked in groupby(self._transactions.blocked(), attrgetter("topic")):
+            yield Problem(f"blocked/{topic}", "partition", "critical", about_blocked([*blocked]))
 
     def _starts(self, reader: Reader, saved: dict[str, int]) -> dict[tuple[str, int], int]:
         """Return where to read each partition from.
@@ -120,7 +135,7 @@ class Alerter(Alerting):
         with transaction(self._producer) as producer:
             for change in changes:
                 if isinstance(change, str):
-                    producer.produce(topic, None, change)
+                    producer.produce(topic, None, change, 0)
                 else:
                     produce(producer, topic, change, 0)
 
@@ -157,6 +172,18 @@ class Alerter(Alerting):
             self._lake_problems = self._lake.problems(progress_of(self._kafka, cluster, assigned), time.time_ns())
             self._lake_due_at = time.monotonic() + LAKE_S
         return self._lake_problems
+
+
+def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[Problem]:
+    """Return the topics' unsafe settings. While they cannot be read, the `known` incidents about them stay open."""
+    kept = [Problem(name, x.kind, x.severity, x.text) for name, x in known.items() if name.startswith("topics/")]
+    try:
+        unsafe, unchecked = topic_check.check_topics(kafka)
+    except KafkaError:  # the sentinel reports it
+        return kept
+    # Named by their text, so that an open incident does not hide the same fault in one more topic.
+    found = [Problem(f"topics/{crc32(text.encode()):08x}", "broker", "critical", text) for text in sentences(unsafe)]
+    return [*kept, *found, Problem("topics/unchecked", "broker", "warning", unchecked)] if unchecked else found
 
 
 def _change_of(message: Message) -> Change | None:

@@ -40,6 +40,14 @@ def value_of(desk: Desk) -> BookValue:
         )
 
 
+def is_blind(desk: Desk, value: BookValue) -> bool:
+    """Return whether a book lacks the current price of a position, or of every instrument that it could trade."""
+    if not value.stale or any(desk.holdings[name].position.quantity for name in value.stale):
+        return bool(value.stale)
+    is_stopped = any(each.source == "operator" for each in desk.breakers.constraints.values())
+    return not is_stopped and value.stale_count >= sum(not _is_idle(x) for x in desk.listed)
+
+
 def _position(desk: Desk, holding: Holding) -> PositionValue:
     purchase = desk.accounts.purchases.get(holding.name)
     exchanged, paid = (purchase.cost, purchase.paid) if purchase else (ZERO, ZERO)

@@ -26,12 +26,13 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, ClockTicked, KillSwitchPulled
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.events.operations import BookValue, JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import UPGRADE, Snapshots, restore
 from quorum.streams.desk.standing import standing_of
+from quorum.streams.desk.valuation import is_blind
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_progress, newest_record, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord, entries_of
@@ -76,6 +77,8 @@ class DeskPartition:
         """Books that the current round of snapshots has not reached."""
         self._progress: dict[str, JournalProcessed] = {}
         """Each book's newest progress, until the events that it covers have been delivered."""
+        self.blind: dict[str, BookValue] = {}
+        """The books that lack the prices that they need most."""
         self._logged_failures: set[str] = set()
         self._meter = DeskMeter(partition)
 
@@ -117,6 +120,11 @@ class DeskPartition:
             if host.seq > before.get(name, 0):
                 self._progress[name] = host.processed()
                 show_value(self._progress[name])
+                desk, value = host.running.desk, self._progress[name].valuation
+                if desk and value and not host.running.is_retired and is_blind(desk, value):
+                    self.blind[name] = value
+                else:
+                    self.blind.pop(name, None)
             if standing := standing_of(host, self._progress.get(name)):
                 show_standing(name, standing)
         self._forget_retired()

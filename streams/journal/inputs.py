@@ -23,7 +23,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import Reader, blocked
 from quorum.streams.kafka.records import is_moved, report_skipped
 from quorum.streams.kafka.settings import Kafka
@@ -81,12 +81,12 @@ class Inputs:
     ) -> None:
         """Start reading at `offsets`. Raises KafkaError if the cluster does not answer.
 
-        An input without an offset begins at the `start` of its topic; commands always begin at the first record. The
-        caller has to save `position`. Choosing it again after a restart would skip the records in between, because the
-        end of the topic has moved.
+        A topic without any offset begins at `start`. Commands begin at the first record, and so does a partition that
+        was added since. The caller has to save `position`. Choosing it again after a restart would skip the records in
+        between, because the end of the topic has moved.
         """
-        self._kafka, self.topics, self._clock = kafka, topics, clock
-        self.places = [(topic.name, n) for topic in topics for n in range(topic.partitions)]
+        self._kafka, self._clock = kafka, clock
+        self.places = current_places(kafka, (topic.name for topic in topics))
         self._sources: dict[tuple[str, int], _Source] = {}
         self._incomplete: list[_Source] = []
         """Partitions whose backlog has not been read completely."""
@@ -94,11 +94,12 @@ class Inputs:
         """Records that have not been returned, with their times."""
         self._is_full = False
         self._checked_at = self._may_ask_at = time.monotonic()
-        bounds = bounds_of(kafka, self.places)
+        saved = {(topic, int(n)): at for topic, each in offsets.items() for n, at in each.items()}
+        bounds = bounds_of(kafka, self.places, reached=saved)
         for topic, n in self.places:
-            (low, high), at = bounds[topic, n], offsets.get(topic, {}).get(str(n))
+            (low, high), at = bounds[topic, n], saved.get((topic, n))
             if at is None:
-                at = high if start == "latest" and topic != CONTROL else low
+                at = high if start == "latest" and topic != CONTROL and not offsets.get(topic) else low
             elif not low <= at <= high:
                 # An offset beyond the end means a new topic. Old prices are useless, but no fill may be missed.
                 begin = high if at > high and topic in PUBLIC else low
@@ -130,9 +131,14 @@ class Inputs:
         sources = self._sources.values()
         return tuple([min(x.taken, x.after_record) if x.topic in FILL_TOPICS else x.taken for x in sources])
 
+    @property
+    def grown_topics(self) -> list[str]:
+        """The topics that have got further partitions. Only new `Inputs` read those."""
+        return self._reader.grown_topics
+
     def current_ends(self) -> Position:
         """Ask Kafka where the inputs end. Any thread may call this. Raises KafkaError."""
-        bounds = bounds_of(self._kafka, self.places)
+        bounds = bounds_of(self._kafka, self.places, reached=dict(zip(self.places, self.position, strict=True)))
         return tuple([bounds[place][1] for place in self.places])
 
     def extend_backlog(self, ends: Position) -> None:
@@ -237,7 +243,7 @@ class Inputs:
                 continue
             if offset < source.read:
                 continue  # redelivered after a pause
-            if offset > source.read and offset >= self._consumer.get_watermark_offsets(source.at, cached=True)[1]:
+            if offset > source.read and self._is_beyond_end(source, offset):
                 report_skipped(message, "a record with a false offset")  # the broker does not check those in a batch
                 self._step_over(source)
                 sought.add(id(source))
@@ -254,6 +260,13 @@ class Inputs:
                 source.latest = at if at <= limit else max(source.latest, limit)
             source.held_bytes += size_of(value)
             hold((source.latest, Record(source.topic, source.at.partition, offset, written_ms, value), head, source))
+
+    def _is_beyond_end(self, source: _Source, offset: int) -> bool:
+        """Ask the leader before saying so: the client forgets the end when a partition changes its leader."""
+        if offset < self._consumer.get_watermark_offsets(source.at, cached=True)[1]:
+            return False
+        place = source.topic, source.at.partition
+        return offset >= bounds_of(self._kafka, [place])[place][1]
 
     def _step_over(self, source: _Source) -> None:
         """Read on from the next offset. A seek would fail once the client has run past the partition's end."""

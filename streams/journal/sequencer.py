@@ -18,12 +18,13 @@ from logging import getLogger
 from statistics import median_low
 from typing import Literal
 
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
@@ -33,10 +34,9 @@ from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import places_of
 from quorum.streams.monitoring.metrics import SequencerMeter
 from quorum.streams.raw_records import Record
 from quorum.streams.supervision import Part, Turns
@@ -100,6 +100,19 @@ def undecided(entries: Sequence[Event], *, is_behind: bool) -> set[str]:
     books = {entry.book for entry in entries if type(entry) not in MARKET_EVENTS}
     newest = {} if is_behind else {entry.book: entry for entry in entries}
     return books | {book for book, x in newest.items() if type(x) is not BarClosed or x.observed_at > x.occurred_at}
+
+
+def _halt_after(command: Event, book: str, partition: int) -> DifferenceFound:
+    """Return the entry that halts a book after a command outside partition 0.
+
+    The command counts, since it may be a kill. But a resume may have overtaken a pause, and executors have not seen it.
+    """
+    fields = {
+        "about": "order",
+        "text": f"a {type(command).__name__} came in partition {partition} of {CONTROL}, perhaps out of order",
+        "advice": "Make its sender write to partition 0, and repeat your last command with `quorum control`.",
+    }
+    return derived_event(DifferenceFound, command.id, "sequencer", 0, book=book, at=command.observed_at, **fields)
 
 
 class Sequencer(Part):
@@ -191,8 +204,9 @@ class Sequencer(Part):
 
     def _await_command(self) -> Turns:
         """Read only `control` until there is something to do."""
-        at = self._journal.offsets.get(CONTROL, {}).get("0", 0)
-        with Reader(self._kafka, {(CONTROL, 0): at}, group="sequencer-commands", reset="earliest") as reader:
+        offsets = self._journal.offsets.get(CONTROL, {})
+        starts = {(CONTROL, n): offsets.get(str(n), 0) for _, n in current_places(self._kafka, [CONTROL])}
+        with Reader(self._kafka, starts, group="sequencer-commands", reset="earliest", follows=True) as reader:
             while True:
                 yield 0
                 commands = reader.poll(WAIT_S, 1)
@@ -243,8 +257,10 @@ class Sequencer(Part):
 
         A strategy or a venue's executor may write as soon as the book has started, before this sequencer learns of it.
         """
-        for (topic, n), (_, end) in bounds_of(self._kafka, places_of((*FILL_TOPICS, *TARGET_TOPICS))).items():
-            self._journal.offsets.setdefault(topic, {}).setdefault(str(n), end)
+        offsets = self._journal.offsets
+        if unmarked := [topic for topic in (*FILL_TOPICS, *TARGET_TOPICS) if not offsets.get(topic)]:
+            for (topic, n), (_, end) in bounds_of(self._kafka, current_places(self._kafka, unmarked)).items():
+                offsets.setdefault(topic, {})[str(n)] = end
 
     def _check_journal(self) -> None:
         """Raise KafkaError if the journal is empty but a desk has processed entries of it.
@@ -342,6 +358,8 @@ class Sequencer(Part):
             self._journal.append(event, books[0], now, entries)
             self._has_newcomer |= type(event) is BookMoved
             self._note_landmark(record, event, books[0])
+            if record.topic == CONTROL and record.partition:
+                entries.append(self._journal.entry(_halt_after(event, books[0], record.partition), books[0]))
 
     def _note_landmark(self, record: Record, event: Event, book: str) -> None:
         """Note the newest record of an executor's history. Executors read only their book's partition."""

@@ -2,7 +2,7 @@
 
 A sequencer begins with a reader of its own, at its own offsets. It moves to another reader that has passed those
 offsets and still has the records since. So sequencers end up together, but none waits for another's backlog. One that
-falls too far behind, or whose reader has failed, begins again with its own.
+falls too far behind, or whose reader has failed or lacks partitions that were added, begins again with its own.
 
 There is no reading thread: whichever sequencer needs records reads them for all. No thread blocks with the lock held.
 """
@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from collections.abc import Set as AbstractSet
 from itertools import chain, islice
+from logging import getLogger
 from operator import le
 from typing import Literal
 
@@ -32,7 +33,8 @@ BATCH_BYTES = 2_000
 STALLED_S = 1.0
 """A read that takes longer than this is stuck, so records may be waiting."""
 ENDS_S = 1.0
-"""Seconds between updates of the inputs' ends, which the metrics show."""
+"""Seconds between updates of the inputs' ends, which the metrics show, and of the topics that have grown."""
+log = getLogger("quorum.inputs")
 
 
 class _Batch:
@@ -78,6 +80,7 @@ class _Reader:
         self.reading: tuple[float, threading.Event] | None = None
         """When the read in progress began, and an event that is set when it ends."""
         self.is_behind, self.has_failed = inputs.is_behind, False
+        self.grown_topics: list[str] = []
 
     def add(self, batch: _Batch, *, keep_taken: bool) -> None:
         """Add a batch, and drop those that no longer fit or that nobody needs."""
@@ -187,9 +190,13 @@ class Subscription:
         own = self._reader
         if own.has_failed:
             raise KafkaError("reading the inputs has failed in another sequencer of this worker, whose error says why")
+        if own.grown_topics:
+            log.info("reading added partitions", extra={"topics": own.grown_topics})
+            self.begin("earliest")
+            return
         with self._readers.lock:
             is_lost = own.taken[self] < own.dropped
-            others = (each for each in self._readers.open if each is not own and each.inputs.topics == self._topics)
+            others = (x for x in self._readers.open if x is not own and x.inputs.places == own.inputs.places)
             larger = (each for each in others if is_lost or len(each.taken) >= len(own.taken))
             other = next((each for each in larger if each.covers(self._position)), None)
             is_unused = other is not None and self._leave()
@@ -225,6 +232,7 @@ class Subscription:
             records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
             if time.monotonic() > reader.fetched_at_s + ENDS_S:
                 reader.fetched_ends, reader.fetched_at_s = list(reader.inputs.ends()), time.monotonic()
+                reader.grown_topics = reader.inputs.grown_topics
             batch = _Batch(records, reader.end, reader.inputs)
         finally:
             with self._readers.lock:

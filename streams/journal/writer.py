@@ -12,24 +12,24 @@ from contextlib import suppress
 from logging import getLogger
 from math import inf
 
-from confluent_kafka import Producer
+from confluent_kafka import Message, Producer
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import BlockedError
+from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.control import BookPaused, Command, KillSwitchPulled
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.journal.entries import Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.journal.landmarks import Landmarks, advanced, pinned
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, offset_at, read_back
-from quorum.streams.kafka.records import JournalRecord, read_own
+from quorum.streams.kafka.records import JournalRecord, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.transactions import open_transactions, transaction
+from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions, transaction
 from quorum.streams.kafka.wire import Position, frame_headers, pack
 
 MAX_FRAME_BYTES = 400_000
@@ -66,6 +66,8 @@ class Journal(Entries):
         self._landmarks: dict[str, Landmarks] = {}
         self._fills_read = 0
         self._losses: list[str] = []
+        self._resumed_at: int | None = None
+        """Offset after the record that `open` took for the newest, until a write has confirmed that."""
 
     def open(self) -> list[str]:
         """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
@@ -112,8 +114,9 @@ class Journal(Entries):
             )
 
         since_ms = min(last.values()) // NS_PER_MS
+        places = current_places(self._kafka, [FILLS])
         with Reader(self._kafka) as reader:
-            starts = reader.offsets_at({(FILLS, int(n)): since_ms for n, at in offsets.items() if at})
+            starts = reader.offsets_at({(FILLS, n): since_ms for _, n in places if offsets.get(str(n))})
         for (_, n), start in starts.items():
             with suppress(BlockedError):  # one partition must not stop the others; `Inputs` reports it
                 records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
@@ -130,7 +133,7 @@ class Journal(Entries):
         at = self.offsets.get(CONTROL, {}).get("0")
         if not (at and self.last):
             return False
-        _, end = bounds_of(self._kafka, [(CONTROL, 0)])[CONTROL, 0]
+        _, end = bounds_of(self._kafka, [(CONTROL, 0)], reached={(CONTROL, 0): at})[CONTROL, 0]
         has_shrunk, start, known = end < at, min(at, end), set(recalled)
         since = min(max(self.last.values()), now) - (UNNOTICED_NS if has_shrunk else 0)
         first = offset_at(self._kafka, CONTROL, 0, since // NS_PER_MS)
@@ -172,16 +175,16 @@ class Journal(Entries):
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""
         await_commits(self._kafka, JOURNAL, self._partition)  # a book may be on its way here
-        is_resumed = False
+        self._resumed_at = 0
         identities: list[str] = []
         moved: list[str] = []
         for record in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
             found = moved if record.is_moved else identities
             if len(found) < REMEMBERED_IDS and (frame := record.heads()):
                 found += map(self.recall, frame[1])
-                if not (is_resumed or record.is_moved):
+                if not (self._resumed_at or record.is_moved):
                     self._resume(frame[0])
-                    is_resumed = True
+                    self._resumed_at = record.offset + 1
             if len(identities) >= REMEMBERED_IDS:
                 break
         return identities + moved
@@ -194,10 +197,31 @@ class Journal(Entries):
         if events:
             self._publisher.publish(events)
         topic, position = self._kafka.name(JOURNAL), self._position()
+        delivered: list[Message] = []
+        report = None if self._resumed_at is None else lambda _, message: delivered.append(message)
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(map(encode, entries)):
-                producer.produce(topic, pack(frame), None, self._partition, headers=frame_headers(position, len(frame)))
+                headers = frame_headers(position, len(frame))
+                producer.produce(topic, pack(frame), None, self._partition, headers=headers, on_delivery=report)
+            if self._resumed_at is not None:
+                producer.flush(TIMEOUT_S)
+                self._confirm_resumption(self._resumed_at, delivered)
         self._producers.rotate(1)
+
+    def _confirm_resumption(self, resumed_at: int, delivered: Sequence[Message]) -> None:
+        """Raise KafkaError unless the first records, which are not committed yet, follow the one that `open` has read.
+
+        A leader that was replaced serves its old log until it hears of that. It cannot acknowledge a write, so the
+        offset of one shows where the journal really ends.
+        """
+        if delivered and delivered[0].error():
+            return  # the commit fails, and tells why
+        name, offset = f"{JOURNAL}/{self._partition}", delivered[0].offset() if delivered else None
+        if offset is None or offset < 0:
+            raise KafkaError(f"the broker has not confirmed the first record on {name}")
+        if any(map(position_of, read_back(self._kafka, JOURNAL, self._partition, resumed_at, offset, reached=offset))):
+            raise KafkaError(f"a broker has shown an outdated end of {name}; the sequencer reads it again")
+        self._resumed_at = None
 
 
 def frames_of(lines: Iterable[bytes]) -> list[list[bytes]]:

@@ -1,15 +1,15 @@
 """Creates the topics of the topic table on a cluster.
 
-Idempotent: existing topics remain as they are, and are rejected if the workers could not use them. Topics in a
-namespace keep all records, because rehearsals write old records, which retention would delete immediately.
+Idempotent: existing topics remain as they are, and are rejected if the workers could not use them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping, Sequence
 from concurrent.futures import Future
+from logging import INFO, WARNING, getLogger
 
-from confluent_kafka import TopicPartition
+from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import (
     AclOperation,
     AlterConfigOpType,
@@ -20,41 +20,32 @@ from confluent_kafka.admin import (
 )
 
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, STRATEGY_STATES, TOPICS, Topic
+from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.cluster import CHANGE_TIMEOUT_S, Cluster
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.permissions import TOPIC, Right, denied
-from quorum.streams.kafka.settings import MAX_MESSAGE_BYTES, Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF, places_of
+from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+from quorum.streams.kafka.topic_check import wanted_replicas
+from quorum.streams.kafka.topic_rules import REPLICAS, planned
+from quorum.streams.kafka.wire import PARTITIONS_OF
 
-MS_PER_DAY = 86_400_000
-MAX_REPLICATION = 3
-MIN_COMPACTION_LAG_MS = 3_600_000
-"""Minimum age of a record before compaction, in ms.
-
-A desk may restart at a position before the newest snapshot and then needs an older one.
-"""
-COMPACTED_SEGMENT_BYTES = 64 << 20
-"""Segment size of compacted topics, in bytes. Compaction skips the newest segment, which is 1 GiB by default."""
+log = getLogger("quorum.topics")
 
 
-def create_topics(kafka: Kafka, *, replication: int | None = None) -> list[str]:
+def create_topics(kafka: Kafka) -> list[str]:
     """Create the missing topics and return their names once all of them are usable.
 
-    `replication` is the number of brokers that store each record; by default 3, or all brokers if there are fewer.
-    Raises KafkaError if no broker answers, if one refuses, or if a topic does not have the table's number of
-    partitions: workers would look for books in the wrong partition.
+    Raises KafkaError if no broker answers, if one refuses, or if a topic lacks partitions that books are
+    assigned to.
     """
     cluster = Cluster(kafka)
     existing, brokers = cluster.partitions()
     _check_partitions(kafka, existing)
-    replicas = replication or min(MAX_REPLICATION, brokers)
-    missing = [
-        NewTopic(kafka.name(topic.name), topic.partitions, replicas, config=_config(kafka, topic, replicas))
-        for topic in cluster.missing(existing)
-    ]
     created: list[str] = []
-    if missing:
+    if absent := cluster.missing(existing):
+        replicas = _replicas(kafka, cluster, brokers, kafka.name(absent[0].name))
+        plans = [planned(kafka, topic, replicas) for topic in absent]
+        missing = [NewTopic(each.name, each.partitions, replicas, config=each.config) for each in plans]
         answers = cluster.admin.create_topics(missing, operation_timeout=CHANGE_TIMEOUT_S)
         created = [name for name, answer in answers.items() if _confirm(kafka, cluster, "create", name, answer)]
         cluster.await_change("topics", lambda: all(map(cluster.partitions()[0].get, answers)))
@@ -62,6 +53,22 @@ def create_topics(kafka: Kafka, *, replication: int | None = None) -> list[str]:
         _check_partitions(kafka, existing)  # another worker may have created some meanwhile
     _await_leaders(kafka, existing)
     return created
+
+
+def _replicas(kafka: Kafka, cluster: Cluster, brokers: int, absent: str) -> int:
+    """Return the number of replicas for new topics. Brokers that are down count, and get their copies later.
+
+    Clients see only the brokers that are up, so a trial with the name of an `absent` topic shows if there are others.
+    """
+    replicas = wanted_replicas(kafka, brokers)
+    if kafka.replicas or replicas > 1:
+        return replicas
+    error = cluster.admin.create_topics([NewTopic(absent, 1, 2)], validate_only=True)[absent].exception()
+    if error is None:
+        return REPLICAS
+    level = INFO if kafka.brokers[0].startswith(("127.", "localhost:")) else WARNING
+    log.log(level, "the cluster has a single broker, so new topics get one replica, and are lost with its disk")
+    return 1
 
 
 def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[str]:
@@ -84,8 +91,17 @@ def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[s
 def _confirm(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Future[None]) -> bool:
     """Return whether this call has changed a topic. Another worker that starts at the same time may have been first."""
     denial = denied(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
-    harmless = {"TOPIC_ALREADY_EXISTS": "", "UNKNOWN_TOPIC_OR_PART": ""}
-    return cluster.confirm(f"{verb} topic {name}", answer, TOPIC_AUTHORIZATION_FAILED=denial, **harmless)
+    meanings = {"TOPIC_AUTHORIZATION_FAILED": denial, "TOPIC_ALREADY_EXISTS": "", "UNKNOWN_TOPIC_OR_PART": ""}
+    if verb == "create" and isinstance(error := answer.exception(), KafkaException):
+        refused = f"Kafka at {kafka.bootstrap} did not create topic {name}: {error.args[0].str().rstrip('.')}"
+        by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/own-cluster.md)"
+        limits = f"{refused}; set {ENVIRONMENT}MAX_MESSAGE_BYTES, _REPLICAS or _RETENTION_DAYS to what it allows"
+        meanings |= {
+            "TOPIC_AUTHORIZATION_FAILED": f"{denial}, {by_hand}",
+            "INVALID_REPLICATION_FACTOR": f"{refused}; start all brokers, or choose fewer in {ENVIRONMENT}REPLICAS",
+            **dict.fromkeys(("POLICY_VIOLATION", "INVALID_CONFIG"), f"{limits}, {by_hand}"),
+        }
+    return cluster.confirm(f"{verb} topic {name}", answer, **meanings)
 
 
 def deployment(kafka: Kafka) -> str:
@@ -112,43 +128,24 @@ def trim(kafka: Kafka, topic: str, partition: int, offset: int) -> None:
         cluster.confirm(f"trim {place.topic}/{partition}", answer)
 
 
-def _config(kafka: Kafka, topic: Topic, replicas: int) -> dict[str, str]:
-    is_unlimited = topic.retention_days < 0 or bool(kafka.namespace)
-    config = {
-        "retention.ms": "-1" if is_unlimited else str(topic.retention_days * MS_PER_DAY),
-        "min.insync.replicas": str(max(1, replicas - 1)),
-        # A broker accepts compressed batches that no client of ours can unpack, and that would block their partition
-        # for good. It repacks those of another codec than this, and then applies its limit on size.
-        "compression.type": "lz4" if topic.name == JOURNAL else "uncompressed",
-    }
-    if topic.compacted:
-        config |= {
-            "cleanup.policy": "compact",
-            "min.compaction.lag.ms": str(MIN_COMPACTION_LAG_MS),
-            "segment.bytes": str(COMPACTED_SEGMENT_BYTES),
-        }
-    if topic.name in {JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS}:
-        config["max.message.bytes"] = str(MAX_MESSAGE_BYTES)
-    return config
-
-
 def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
     """Wait until every partition accepts records. Raises KafkaError if one does not in time.
 
     A new partition rejects records for a moment. If a producer has several in flight and a later one is accepted first,
     the broker treats the earlier ones as duplicates when they are retried: they are lost, but reported as delivered.
     """
-    bounds_of(kafka, places_of(topic for topic in PARTITIONS_OF if kafka.name(topic) in existing), CHANGE_TIMEOUT_S)
+    topics = [topic for topic in PARTITIONS_OF if kafka.name(topic) in existing]
+    bounds_of(kafka, current_places(kafka, topics, CHANGE_TIMEOUT_S), CHANGE_TIMEOUT_S)
 
 
 def _check_partitions(kafka: Kafka, existing: Mapping[str, int]) -> None:
-    wrong = [
-        f"{name} has {existing[name]}, not {topic.partitions}"
+    few = [
+        f"{name} has {existing[name]} and needs {topic.partitions}"
         for topic in TOPICS
-        if existing.get(name := kafka.name(topic.name), topic.partitions) != topic.partitions
+        if not topic.is_spread and existing.get(name := kafka.name(topic.name), topic.partitions) < topic.partitions
     ]
-    if wrong:
+    if few:
         raise KafkaError(
-            f"topics have the wrong number of partitions ({'; '.join(wrong)}); delete them "
-            "if you do not need their records, or choose another QUORUM_KAFKA_NAMESPACE"
+            f"topics have too few partitions ({'; '.join(few)}); add the others with "
+            "`kafka-topics.sh --alter --topic NAME --partitions NUMBER`"
         )

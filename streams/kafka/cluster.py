@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Collection, Container, Iterable
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -15,7 +16,9 @@ from confluent_kafka.admin import AdminClient, ClusterMetadata, TopicDescription
 
 from quorum.schemas.errors import KafkaError, RecreatedError
 from quorum.schemas.topics import TOPICS, Topic
+from quorum.streams.kafka.failover import ATTEMPT_S, STALE_S, persist
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+from quorum.streams.kafka.tokens import new_client
 
 REQUEST_TIMEOUT_S = 15.0
 DESCRIBE_TIMEOUT_S = 10.0
@@ -30,12 +33,18 @@ HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
 """Error for a topic that this user may not see, whether or not it exists."""
 ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
 T = TypeVar("T")
-_NO_LEADER = frozenset("LEADER_NOT_AVAILABLE NOT_LEADER_FOR_PARTITION FENCED_LEADER_EPOCH UNKNOWN_LEADER_EPOCH".split())
-"""Errors that brokers return while a partition gets a leader: after its creation, or when another broker takes over."""
 _CAUSES: tuple[tuple[re.Pattern[str], str], ...] = (
     (
         re.compile("Unsupported SASL mechanism"),
         f"does not support {{mechanism}}; set {ENVIRONMENT}SASL_MECHANISM to one that it supports",
+    ),
+    (
+        re.compile("SASL.*(invalid_token|insufficient_scope|mechanism OAUTHBEARER)|OAUTHBEARER authentication failed"),
+        f"rejects the token; check which issuer and audience it expects, and {ENVIRONMENT}OAUTH_SCOPE and _EXTENSIONS",
+    ),
+    (
+        re.compile("SASL authentication error.*Access denied"),
+        f"rejects the AWS identity; allow it kafka-cluster:Connect, and check {ENVIRONMENT}AWS_REGION",
     ),
     (
         re.compile("SASL authentication error"),
@@ -64,11 +73,39 @@ class Cluster:
         """Create the client. Raises KafkaError if the settings contradict each other."""
         self._kafka = kafka
         self._errors: list[str] = []
+        self.admin = self._connect()
+
+    def _connect(self) -> AdminClient:
         settings: dict[str, Any] = {"log_level": 0, "error_cb": partial(_remember, self._errors)}
         try:
-            self.admin = AdminClient(kafka.client() | settings)
+            return new_client(AdminClient, self._kafka.client() | settings)
         except KafkaException as error:
             raise KafkaError(f"invalid Kafka settings: {error.args[0].str()}") from None
+
+    def _reconnect(self, timeout_s: float) -> int:
+        """Replace the client, which clings to its broker and to the leaders that it knows. Count the brokers."""
+        self.admin.poll(0)  # delivers its errors
+        self.admin = self._connect()
+        return len(self.admin.list_topics(timeout=timeout_s).brokers)
+
+    def ask(self, request: Callable[[float], T], timeout_s: float) -> T:
+        """Return the answer to a request to `admin`, even if a broker fails. Raises KafkaException.
+
+        `request` takes a timeout in seconds, and must be safe to repeat. See `persist`.
+        """
+        return persist(request, self._reconnect, timeout_s)
+
+    def verified(self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
+        """Return an answer. Among several brokers, an unexpected one counts only if it stays so for `STALE_S`."""
+        answer = request()
+        until = time.monotonic() + STALE_S
+        while not is_expected(answer) and time.monotonic() < until:
+            with suppress(KafkaException):
+                if self._reconnect(ATTEMPT_S) == 1:
+                    break
+            time.sleep(PAUSE_S)
+            answer = request()
+        return answer
 
     def refusal(self) -> str:
         """Return what the cluster refuses and which setting to correct; empty if it has refused nothing."""
@@ -86,9 +123,16 @@ class Cluster:
         errors = {name: answer.exception() for name, answer in answers.items()}
         return {name: error.args[0].code() for name, error in errors.items() if isinstance(error, KafkaException)}
 
+    def describe(self, topics: Collection[str], timeout_s: float) -> dict[str, Future[TopicDescription]]:
+        """Ask for the descriptions of topics, which are named without the namespace."""
+        names = TopicCollection([*map(self._kafka.name, topics)])
+        answers = self.admin.describe_topics(names, request_timeout=timeout_s) if topics else {}
+        return {topic: answers[self._kafka.name(topic)] for topic in topics}
+
     def absent(self, topics: Iterable[str]) -> list[str]:
         """Return the cluster's names of those topics that do not exist; none if no broker answers."""
-        refused = self.refused(map(self._kafka.name, topics), ABSENT_TIMEOUT_S)
+        request = partial(self.refused, [*map(self._kafka.name, topics)], ABSENT_TIMEOUT_S)
+        refused = self.verified(request, lambda codes: ABSENT not in codes.values())
         return [name for name, code in refused.items() if code == ABSENT]
 
     def partitions(self) -> tuple[dict[str, int], int]:
@@ -99,7 +143,7 @@ class Cluster:
     def metadata(self) -> ClusterMetadata:
         """Return the cluster's metadata. Raises KafkaError if the cluster does not answer or refuses."""
         try:
-            return self.admin.list_topics(timeout=REQUEST_TIMEOUT_S)
+            return self.ask(lambda wait_s: self.admin.list_topics(timeout=wait_s), REQUEST_TIMEOUT_S)
         except KafkaException as error:
             if refusal := self.refusal():
                 raise KafkaError(refusal) from None
@@ -137,7 +181,7 @@ class Cluster:
 
 
 class TopicWatch:
-    """Notices by their ids that topics were deleted and created again.
+    """Notices added partitions, and by their ids that topics were deleted and created again.
 
     A consumer may not: if the old topic ever changed its leader, it gets neither records nor an error from the new one.
     The watch connects after `WATCH_EVERY_S`, so a short read costs nothing.
@@ -151,6 +195,8 @@ class TopicWatch:
         """The topics to watch, without the namespace."""
         self.ids: dict[str, str] = {}
         """The first id seen under each name on the cluster; empty if the topic was already gone."""
+        self.partitions: dict[str, int] = {}
+        """Number of partitions of each of `topics` at the last look."""
 
     def check(self) -> None:
         """Raise RecreatedError once a topic has a new id. Never waits."""
@@ -161,7 +207,7 @@ class TopicWatch:
         elif self.topics and time.monotonic() >= self._due_at:
             self._due_at = time.monotonic() + WATCH_EVERY_S
             if self._admin is None:
-                self._admin = AdminClient(self._kafka.client() | {"log_level": 0})
+                self._admin = new_client(AdminClient, self._kafka.client() | {"log_level": 0})
             self._admin.poll(0)  # drops connection errors, which the consumer reports
             names = TopicCollection([*map(self._kafka.name, self.topics)])
             self._answers = self._admin.describe_topics(names, request_timeout=DESCRIBE_TIMEOUT_S)
@@ -170,6 +216,7 @@ class TopicWatch:
         for name, answer in self._answers.items():
             if (error := answer.exception()) is None:
                 found = str(answer.result().topic_id)
+                self.partitions[name.removeprefix(self._kafka.namespace)] = len(answer.result().partitions)
                 if self.ids.setdefault(name, found) != found:
                     raise RecreatedError(f"topic {name} was deleted and created again; see docs/runbook/lost-topic.md")
             elif isinstance(error, KafkaException) and error.args[0].code() == ABSENT:
@@ -202,15 +249,3 @@ def wait_until(is_done: Callable[[], bool], timeout_s: float, pause_s: float = P
             return False
         time.sleep(pause_s)
     return True
-
-
-def once_led(request: Callable[[], T], timeout_s: float, *also: str) -> T:
-    """Repeat a request while its partition has no leader, as in a new topic, or while it fails with one of `also`."""
-    until = time.monotonic() + timeout_s
-    while True:
-        try:
-            return request()
-        except KafkaException as error:
-            if error.args[0].name() not in _NO_LEADER.union(also) or time.monotonic() > until:
-                raise
-        time.sleep(PAUSE_S)

@@ -16,10 +16,10 @@ from confluent_kafka.admin import OffsetSpec
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS, JOURNAL
-from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic, once_led
+from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Place
+from quorum.streams.kafka.wire import FOLLOWED, PARTITIONS_OF, Place
 from quorum.streams.monitoring.metrics import DeskMeter
 from quorum.streams.supervision import Part, Turns
 
@@ -33,22 +33,55 @@ STALLED_S = 30.0
 log = getLogger("quorum.lag")
 
 
-def bounds_of(kafka: Kafka, places: Iterable[Place], timeout_s: float = TIMEOUT_S) -> dict[Place, tuple[int, int]]:
-    """Return the first available offset and the next one to be written, by (topic, partition). Raises KafkaError."""
+def current_places(kafka: Kafka, topics: Iterable[str], timeout_s: float = TIMEOUT_S) -> list[Place]:
+    """Return every partition of some topics that may have records, including added ones. Raises KafkaError."""
+    counts = {topic: PARTITIONS_OF[topic] for topic in topics}
+    if asked := [topic for topic in counts if topic in FOLLOWED]:
+        cluster = Cluster(kafka)
+
+        def count(wait_s: float) -> dict[str, int]:
+            return {topic: len(each.result().partitions) for topic, each in cluster.describe(asked, wait_s).items()}
+
+        try:
+            counts |= cluster.ask(count, timeout_s)
+        except KafkaException as error:
+            raise KafkaError(_why_no_offsets(kafka, cluster, set(map(kafka.name, counts)), error)) from None
+    return [(topic, n) for topic, number in counts.items() for n in range(number)]
+
+
+def bounds_of(
+    kafka: Kafka,
+    places: Iterable[Place],
+    timeout_s: float = TIMEOUT_S,
+    level: IsolationLevel = IsolationLevel.READ_COMMITTED,
+    *,
+    reached: Mapping[Place, int] | None = None,
+) -> dict[Place, tuple[int, int]]:
+    """Return the first available offset and the next one to be written, by (topic, partition). Raises KafkaError.
+
+    Pass the offsets that partitions have `reached` before, if an earlier end would mean that records are lost. Such an
+    end is verified, because a leader that was replaced answers from its own log until it hears of that.
+    """
     requested = {(topic, n): TopicPartition(kafka.name(topic), n) for topic, n in places}
     cluster = Cluster(kafka)
 
-    def ends(spec: OffsetSpec) -> dict[TopicPartition, int]:
-        specs, committed = dict.fromkeys(requested.values(), spec), IsolationLevel.READ_COMMITTED
-        answers = cluster.admin.list_offsets(specs, isolation_level=committed, request_timeout=timeout_s)
+    def ends(spec: OffsetSpec, wait_s: float) -> dict[TopicPartition, int]:
+        specs = dict.fromkeys(requested.values(), spec)
+        answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=wait_s)
         return {at: answer.result().offset for at, answer in answers.items()}
 
+    def both(wait_s: float) -> dict[Place, tuple[int, int]]:
+        low, high = ends(OffsetSpec.earliest(), wait_s), ends(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]
+        return {place: (low[at], high[at]) for place, at in requested.items()}
+
+    def is_whole(found: Mapping[Place, tuple[int, int]]) -> bool:
+        return not reached or all(high >= reached.get(place, 0) for place, (_, high) in found.items())
+
     try:
-        low, high = once_led(lambda: (ends(OffsetSpec.earliest()), ends(OffsetSpec.latest())), timeout_s)  # type: ignore[no-untyped-call]
+        return cluster.verified(lambda: cluster.ask(both, timeout_s), is_whole)
     except KafkaException as error:
         topics = {at.topic for at in requested.values()}
         raise KafkaError(_why_no_offsets(kafka, cluster, topics, error)) from None
-    return {place: (low[at], high[at]) for place, at in requested.items()}
 
 
 def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: KafkaException) -> str:

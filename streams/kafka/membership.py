@@ -18,6 +18,7 @@ from confluent_kafka import KafkaError as Code
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, supervise
 
@@ -64,12 +65,16 @@ class Membership(Part):
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         consumer.incremental_assign(list(partitions))
         consumer.pause(list(partitions))
-        for place in partitions:
-            self._threads.start(f"{self._group}-{place.partition}", partial(self._supervise, place.partition))
+        for n in self._used(partitions):
+            self._threads.start(f"{self._group}-{n}", partial(self._supervise, n))
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
-        self._threads.stop(*(f"{self._group}-{place.partition}" for place in partitions))
+        self._threads.stop(*(f"{self._group}-{n}" for n in self._used(partitions)))
         consumer.incremental_unassign(list(partitions))
+
+    def _used(self, partitions: Sequence[TopicPartition]) -> list[int]:
+        """Return the partitions that stand for work. Added ones do not: a second alerter would fence the first."""
+        return [each.partition for each in partitions if each.partition < PARTITIONS_OF[self._topic]]
 
     def _supervise(self, partition: int, stop: threading.Event) -> None:
         """Run a partition's part until `stop` is set."""

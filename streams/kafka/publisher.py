@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
+from zlib import crc32
 
 from confluent_kafka import KafkaError as Code
 from confluent_kafka import KafkaException, Message, Producer
@@ -19,7 +20,8 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.cluster import NO_TOPIC, no_topic
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK
+from quorum.streams.kafka.tokens import new_client
+from quorum.streams.kafka.wire import BY_BOOK, PARTITIONS_OF, SPREAD
 
 CONFIRM_S = 30.0
 DENIED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
@@ -46,13 +48,20 @@ def produce(
     producer.produce(topic, encode(event), key_of(event), partition, headers=[*headers_of(event), *headers], **options)
 
 
+def _partition_for(event: Event, topic: str) -> int:
+    """Return an event's partition. Where order matters, it stays the same when partitions are added."""
+    if topic in SPREAD:
+        return ANY_PARTITION
+    return partition_of(event.book) if event.book and topic in BY_BOOK else crc32(key_of(event)) % PARTITIONS_OF[topic]
+
+
 class Publisher:
     """An idempotent producer. During its lifetime, its events arrive in order, and once unless they are `SHARED`."""
 
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
         self._kafka, self._clock = kafka, clock
-        self._producers = [Producer(kafka.producer() | {"linger.ms": LINGER_MS})]
+        self._producers = [new_client(Producer, kafka.producer() | {"linger.ms": LINGER_MS})]
         """The idempotent one, and one without an id once a `SHARED` topic needs it."""
         self._failure: object = None
         self._undelivered: Message | None = None
@@ -69,7 +78,7 @@ class Publisher:
         self._check()
         topic = topic_for(event)
         self._topic = self._kafka.name(topic)
-        partition = partition_of(event.book) if event.book and topic in BY_BOOK else ANY_PARTITION
+        partition = _partition_for(event, topic)
         options = {"timestamp": self._clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}
         with self._translate_denials():
             produce(self._producer_for(topic), self._topic, event, partition, *headers, **options)
@@ -85,7 +94,9 @@ class Publisher:
 
     def _producer_for(self, topic: str) -> Producer:
         if topic in SHARED and len(self._producers) == 1:
-            self._producers.append(Producer(self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1}))
+            self._producers.append(
+                new_client(Producer, self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1})
+            )
         return self._producers[topic in SHARED]
 
     def close(self) -> None:

@@ -16,10 +16,12 @@ from quorum.schemas.base import Event
 from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
-from quorum.streams.kafka.cluster import TopicWatch, once_led, wait_until
+from quorum.streams.kafka.cluster import TopicWatch, wait_until
+from quorum.streams.kafka.failover import persist
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import entries_of, heads_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.tokens import new_client
 from quorum.streams.kafka.wire import FOLLOWED, Place, Position
 
 TIMEOUT_S = 30.0
@@ -36,6 +38,7 @@ MAX_BLOCK_OFFSETS = 4096
 MAX_RECORDS = 500
 """Default for the number of records that one read returns."""
 E = TypeVar("E", bound=Event)
+T = TypeVar("T")
 log = getLogger("quorum.reading")
 
 
@@ -69,7 +72,7 @@ class Reader:
         self._kafka, self._follows = kafka, follows
         config = kafka.consumer(group) if member is None else kafka.member(group, member, reset)
         settings |= {"auto_offset_reset": reset, "enable_partition_eof": finds_ends}
-        self.client = Consumer(config | {name.replace("_", "."): value for name, value in settings.items()})
+        self.client = new_client(Consumer, config | {name.replace("_", "."): value for name, value in settings.items()})
         """For what only one role does, such as pausing partitions or committing offsets."""
         self.watch = TopicWatch(kafka)
         """Whoever reads from `client` directly has to call its `check`."""
@@ -165,22 +168,24 @@ class Reader:
     def bounds(self, topic: str, partition: int) -> tuple[int, int]:
         """Return the first available offset and the next one to be written. Raises KafkaException."""
         place = TopicPartition(self._kafka.name(topic), partition)
-        return once_led(lambda: self.client.get_watermark_offsets(place, TIMEOUT_S), TIMEOUT_S, _NEW_TOPIC)
+        return self._ask(lambda wait_s: self.client.get_watermark_offsets(place, wait_s))
 
     def offsets_at(self, times_ms: Mapping[Place, int]) -> dict[Place, int]:
         """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
         queries, namespace = self._partitions(times_ms), self._kafka.namespace
-        found = (
-            once_led(lambda: self.client.offsets_for_times(queries, TIMEOUT_S), TIMEOUT_S, _NEW_TOPIC)
-            if queries
-            else []
-        )
+        found = self._ask(lambda wait_s: self.client.offsets_for_times(queries, wait_s)) if queries else []
         return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
 
     def committed(self, places: Iterable[Place]) -> dict[Place, TopicPartition]:
         """Return the group's offsets, with their notes. Raises KafkaException."""
-        found = self.client.committed(self._partitions(dict.fromkeys(places, OFFSET_INVALID)), TIMEOUT_S)
+        queries = self._partitions(dict.fromkeys(places, OFFSET_INVALID))
+        found = self._ask(lambda wait_s: self.client.committed(queries, wait_s))
         return {(each.topic.removeprefix(self._kafka.namespace), each.partition): each for each in found}
+
+    def _ask(self, request: Callable[[float], T]) -> T:
+        return persist(
+            request, lambda wait_s: len(self.client.list_topics(timeout=wait_s).brokers), TIMEOUT_S, _NEW_TOPIC
+        )
 
     def _partitions(self, offsets: Mapping[Place, int]) -> list[TopicPartition]:
         return [TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()]
@@ -202,19 +207,31 @@ class Reader:
         return records
 
 
-def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None) -> Iterator[Message]:
-    """Yield the committed records in [start, end), or up to the current end. Raises KafkaError if none arrive."""
-    with Reader(kafka, {(topic, partition): start}, reset="earliest", finds_ends=True) as reader:
+def read_back(
+    kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None, *, reached: int | None = None
+) -> Iterator[Message]:
+    """Yield the committed records in [start, end), or up to the current end. Raises KafkaError if none arrive.
+
+    A new leader shows consumers an early end until its followers have caught up, and a replaced one until it steps
+    down. So no end counts before the offset that the partition has `reached`. By default, its leader is asked for that.
+    """
+    place = topic, partition
+    if end is not None and start >= end:
+        return
+    if reached is None:
+        _, reached = bounds_of(kafka, [place], TIMEOUT_S)[place]
+    with Reader(kafka, {place: start}, reset="earliest", finds_ends=True) as reader:
         while end is None or start < end:
+            reader.at_end.clear()
             records = reader.poll(TIMEOUT_S, 1)  # one by one, so that nothing after `end` can fail
-            if reader.at_end:
-                return
-            if not records:
-                bounds_of(kafka, [(topic, partition)])  # raises if the broker is at fault
+            if not (records or reader.at_end):
+                bounds_of(kafka, [place])  # raises if the broker is at fault
                 raise BlockedError(blocked(kafka.name(topic), partition, start))
-            start = reader.offsets[topic, partition]
+            start = reader.offsets[place]
+            if reader.at_end and start >= reached:
+                return
             if end is None or start <= end:
-                yield records[0]
+                yield from records
 
 
 def read_events(kafka: Kafka, topic: str, partition: int, kind: type[E], start: int = 0) -> Iterator[E]:
@@ -291,7 +308,7 @@ def newest_first(kafka: Kafka, topic: str, partition: int) -> Iterator[list[Mess
     size = MIN_BLOCK_OFFSETS
     while high > low:
         start = max(low, high - size)
-        yield list(read_back(kafka, topic, partition, start, high))
+        yield list(read_back(kafka, topic, partition, start, high, reached=high))
         high, size = start, min(size * 8, MAX_BLOCK_OFFSETS)
 
 

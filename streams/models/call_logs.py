@@ -20,12 +20,12 @@ from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.verdicts import CallEvent, ModelCallStarted, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import CALLS, VERDICTS
+from quorum.streams.kafka.lag import current_places
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import offset_at, read_back, read_events
 from quorum.streams.kafka.records import header_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
-from quorum.streams.kafka.wire import places_of
 from quorum.streams.models.budgets import HISTORY_NS, Account, ModelCall
 from quorum.streams.models.concurrent_calls import drained
 from quorum.streams.monitoring import metrics
@@ -244,7 +244,7 @@ class CallLogs:
     def _read_verdicts(self, books: set[str], since_ms: int) -> list[VerdictGiven | VerdictFailed]:
         return [
             event
-            for place in places_of([VERDICTS])
+            for place in current_places(self._kafka, [VERDICTS])
             for event in read_events(self._kafka, *place, Event, offset_at(self._kafka, *place, since_ms))
             if isinstance(event, VerdictGiven | VerdictFailed) and event.book in books
         ]

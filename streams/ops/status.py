@@ -125,13 +125,17 @@ def status_of(view: BookView, now: int, logged: BookState | None = None) -> Book
     needed = None if state in ("killed", "retired") else value  # such a book needs no prices
     stale = needed.stale if needed else ()
     trips = logged.breakers if logged else view.projection.breakers.values()
-    remarks = filter(None, [_about_halt(trips) if state == "halted" else "", _about_prices(needed)])
+    blocked = "" if state == "retired" else view.blocked
+    if state in OUT_OF_ORDER:
+        remarks = [blocked, _about_workers(view, state, now)]
+    else:
+        remarks = [blocked, _about_halt(trips) if state == "halted" else "", about_prices(needed)]
     return BookStatus(
         book=view.book,
         now=now,
         state=state,
-        is_alarming=state in OUT_OF_ORDER or bool(stale),
-        reason=_about_workers(view, state, now) if state in OUT_OF_ORDER else "; ".join(remarks),
+        is_alarming=state in OUT_OF_ORDER or bool(stale or blocked),
+        reason="; ".join(filter(None, remarks)),
         money=view.money,
         venues=view.accounts,
         currency=view.currency,
@@ -253,7 +257,8 @@ def _about_halt(trips: Iterable[BreakerTripped]) -> str:
     return f"the halt by {', '.join(sorted({each.rule for each in halting}))} {end}"
 
 
-def _about_prices(value: BookValue | None) -> str:
+def about_prices(value: BookValue | None) -> str:
+    """Return which prices a book lacks, or when its market opens; empty if it has all."""
     if value and value.stale:
         more = f" and {value.stale_count - NAMED_STALE:,} more" if value.stale_count > NAMED_STALE else ""
         names = ", ".join(value.stale[:NAMED_STALE]) + more

@@ -31,15 +31,17 @@ from quorum.schemas.topics import (
     PROGRESS,
     REQUESTS,
     TOPIC_OF,
+    TOPICS,
 )
+from quorum.streams.kafka.blocked_partitions import Blocked, TransactionWatch, about_blocked
 from quorum.streams.kafka.cluster import Cluster, no_topic
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import Reader, offset_at, read_back
 from quorum.streams.kafka.records import entries_of, header_of, position_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import PARTITIONS_OF, Place, Position, places_of
 from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Follower
-from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Watcher
+from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
 """Bounds of the window per partition, so that a book that stood still has one and a busy cluster loads."""
@@ -51,6 +53,7 @@ _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
 """Topics whose older records may concern something that is still open."""
 _HANDLED_TYPES = frozenset(map(str.encode, HANDLED_TYPES))
 _PLACES = places_of(topic for topic in PARTITIONS_OF if topic in READ)
+_TRADING_TOPICS = (*(topic.name for topic in TOPICS if topic.is_input), JOURNAL, REQUESTS, ORDERS, PROGRESS, BOOKS)
 _PLACED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
 
 
@@ -61,6 +64,7 @@ class KafkaWatcher(Watcher):
         super().__init__(newest)
         self._kafka = kafka
         self._reader = _reader(kafka)
+        self._transactions = TransactionWatch(kafka, _TRADING_TOPICS) if newest is None else None
         self._journal_read = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
 
     def skip_missing_topics(self) -> str:
@@ -77,7 +81,8 @@ class KafkaWatcher(Watcher):
         return no_topic(self._kafka, absent)
 
     def __enter__(self) -> Self:
-        places = places_of(self._newest)
+        blocked = self._blocked()  # first, because it may take a while, and what is read should be fresh
+        places = current_places(self._kafka, self._newest)
         starts = {}
         bounds = bounds_of(self._kafka, places)
         since = self._since_yesterday() if PORTFOLIO in self._newest else {}
@@ -92,6 +97,7 @@ class KafkaWatcher(Watcher):
             for message in _by_time(chain.from_iterable(self._reader.read_to_end(each))):
                 self._process(message)
         self._read_journal_ends()
+        _note_blocked(self.overview, blocked)
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -112,19 +118,24 @@ class KafkaWatcher(Watcher):
         If an answer were missed, a completed order would appear as open.
         """
         orders = {place: at for place, at in starts.items() if place[0] == ORDERS}
-        fills = [topic for topic in FILL_TOPICS if (topic, 0) in starts]
+        fills = [place for place in starts if place[0] in FILL_TOPICS]
         if not (orders and fills):
             return {}
         oldest: dict[int, int] = {}
         with _reader(self._kafka) as reader:
             for message in chain.from_iterable(reader.read_to_end(orders)):
                 oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
-            return reader.offsets_at({(topic, n): at_ms for topic in fills for n, at_ms in oldest.items()})
+            # A user's executor may choose another partition than the book's.
+            return reader.offsets_at({(topic, n): oldest.get(n, min(oldest.values())) for topic, n in fills if oldest})
 
     def follow(self, seconds: float) -> None:
+        _note_blocked(self.overview, self._blocked())
         for message in _by_time(self._reader.gather(seconds, 10_000)):
             self._process(message)
         self._read_journal_ends()
+
+    def _blocked(self) -> list[Blocked]:
+        return self._transactions.blocked() if self._transactions else []
 
     def _process(self, message: Message) -> None:
         kind = header_of(message, "type")
@@ -153,6 +164,13 @@ class KafkaWatcher(Watcher):
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
 
 
+def _note_blocked(overview: Overview, blocked: Sequence[Blocked]) -> None:
+    for name, view in overview.books.items():
+        view.blocked = about_blocked(
+            [each for each in blocked if each.concerns(name, has_accounts=bool(view.accounts))]
+        )
+
+
 def _by_time(messages: Iterable[Message]) -> Iterable[Message]:
     """Merge partitions by the time of writing, so that a split restates only the fills before it."""
     partitions = defaultdict(list)
@@ -162,7 +180,7 @@ def _by_time(messages: Iterable[Message]) -> Iterable[Message]:
 
 
 def _reader(kafka: Kafka) -> Reader:
-    return Reader(kafka, group="watcher", reset="earliest", finds_ends=True)
+    return Reader(kafka, group="watcher", reset="earliest", finds_ends=True, follows=True)
 
 
 class KafkaFollower(Follower):
@@ -171,11 +189,13 @@ class KafkaFollower(Follower):
     def __init__(self, kafka: Kafka, history_s: float) -> None:
         super().__init__(history_s)
         self._kafka, self._reader = kafka, _reader(kafka)
+        self._transactions = TransactionWatch(kafka, _TRADING_TOPICS)
 
     def close(self) -> None:
         self._reader.close()
 
     def poll(self) -> list[Message]:
+        _note_blocked(self.overview, self._transactions.blocked())
         return self._reader.gather(POLL_S, 1_000)
 
     def _load(self) -> None:
@@ -220,14 +240,14 @@ class KafkaFollower(Follower):
     def _add_skipped_inputs(self, skipped: Mapping[int, Position]) -> None:
         """Queue the commands and the venue's answers that were journaled before the window, from their own topics."""
         inputs: dict[str, list[Event]] = defaultdict(list)
-        for topic in (CONTROL, *FILL_TOPICS):
-            for n in sorted({n for position in skipped.values() for n in position.offsets.get(topic, ())}):
-                for message in read_back(self._kafka, topic, int(n), 0):
+        for topic, n in current_places(self._kafka, (CONTROL, *FILL_TOPICS)) if skipped else ():
+            if any(position.offsets.get(topic, {}).get(str(n)) for position in skipped.values()):
+                for message in read_back(self._kafka, topic, n, 0):
                     event = read_own(message, Event)
                     if event is None or not self.overview.trusts(topic, event):
                         continue
                     book = event.key if topic == CONTROL else event.book
-                    read = skipped.get(partition_of(book), Position()).offsets.get(topic, {}).get(n, 0)
+                    read = skipped.get(partition_of(book), Position()).offsets.get(topic, {}).get(str(n), 0)
                     if book in self._skipped and (message.offset() or 0) < read:
                         inputs[book].append(event)
                         self._add_original(event)

@@ -28,9 +28,9 @@ from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka import reading
+from quorum.streams.kafka.lag import current_places
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.models.rate_limits import Circuit
 from quorum.streams.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
 from quorum.streams.processing.windows import Windows, sentiment_windows
@@ -111,7 +111,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     an earlier hour.
     """
     found: dict[str, SentimentMeasured] = {}
-    for partition in range(PARTITIONS_OF[TOPIC]):
+    for _, partition in current_places(kafka, [TOPIC]):
         for block in reading.newest_first(kafka, TOPIC, partition):
             events = [event for each in block if (event := read_own(each, SentimentMeasured))]
             found |= {event.id: event for event in events if event.lexicon == NAME}

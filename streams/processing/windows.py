@@ -121,12 +121,17 @@ class Windows:
                 found.first.setdefault(place, offset)
                 found.rows.extend(row)
 
+    @property
+    def due(self) -> int:
+        """The time at which the next interval is over, in ns."""
+        return self._next_end + LATENESS_NS
+
     def emit(self, now: int) -> Iterator[Event]:
         """Yield the results of intervals that are over at the time `now`, by end, key and length."""
         if now <= self.mark.finished_at:
             return
         self.mark = msgspec.structs.replace(self.mark, finished_at=now)
-        if self._next_end + LATENESS_NS > now:
+        if self.due > now:
             return
         complete = sorted(window for window in self._open if window[0] + LATENESS_NS <= now)
         for end, key, interval_ns in complete:

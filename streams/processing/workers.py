@@ -1,5 +1,8 @@
 """The workers that process raw topics: `bars` from ticks, `sentiment` from tweets and news. Each is a Faust agent.
 
+One worker of a role reads all partitions, and the others stand by: producers choose the partitions, so an instrument's
+records may be in any of them.
+
 A worker commits the offset of the first record whose interval is not over, with its publishing progress as metadata. It
 commits after its results have arrived. If it dies in between, its successor publishes them again with the same ids, so
 they count once.
@@ -18,9 +21,10 @@ from typing import Any, Literal, NamedTuple, cast
 
 import faust
 import msgspec
-from faust.assignor.partition_assignor import PartitionAssignor
+from confluent_kafka import IsolationLevel
 from faust.types import TP
 
+from quorum.archive.processed.bars import LATENESS_NS
 from quorum.schemas.base import Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
@@ -28,7 +32,7 @@ from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka.faust.fetching import FetchConsumer, Fetched, FetchTransport, OneWorker
 from quorum.streams.kafka.faust.running import COMMIT_S, FaustPart, make_app
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
@@ -42,19 +46,19 @@ FETCH_RECORDS = 5_000
 FETCHES = 8
 """Number of turns fetched in advance."""
 COMMIT_EVERY_S = 1.0
+SETTLE_S = 1.0
+"""Time for a producer of old records to reach all partitions. Live ones have had `LATENESS_NS`."""
 log = getLogger("quorum.processing")
 
 
 class _Role(NamedTuple):
     topics: tuple[str, ...]
     make: Callable[[], Windows]
-    by_partition: bool
-    """Whether all records of an instrument are in one partition. If not, one worker reads everything."""
 
 
 ROLES: dict[ProcessedRole, _Role] = {
-    "bars": _Role(("ticks",), bar_windows, by_partition=True),
-    "sentiment": _Role(("tweets", "news"), sentiment_windows, by_partition=False),
+    "bars": _Role(("ticks",), bar_windows),
+    "sentiment": _Role(("tweets", "news"), sentiment_windows),
 }
 
 
@@ -70,7 +74,12 @@ class PartitionState(NamedTuple):
 
 
 class Processor:
-    """Computes the results of some partitions. It belongs to one thread."""
+    """Computes the results of all partitions. One thread at a time may use it.
+
+    A record shows that an interval is over, but other partitions may still hold records of that interval, and a silent
+    one looks like one that is slow. So the processor then `needs_ends`, and waits until each partition has been read to
+    its end, or beyond the interval.
+    """
 
     def __init__(
         self,
@@ -80,21 +89,24 @@ class Processor:
         start: Literal["earliest", "latest"],
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        """Continue from the committed offsets; `start` applies to partitions without one."""
+        """Continue from the committed offsets; `start` applies if there are none."""
         self._role, self._windows, self._clock = role, windows, clock
         self.next_offsets: dict[Place, int] = {}
         """Next offset to read in each partition."""
         self._seen: dict[Place, int] = {}
         """When the newest record of each partition was observed, in ns."""
-        self._at_end: set[Place] = set()
-        """Partitions that are read to their end, and so delay no result."""
+        self._earlier: Mapping[Place, int] = {}
+        self._ends: Mapping[Place, int] = {}
+        self._covered = 0
+        """Time of the newest record before `_earlier`. All that were sent before it lie before `_ends`."""
         self._truncated: set[Place] = set()
         """Partitions whose beginning is lost: intervals that began before their first record are incomplete."""
         complete_from = max(state.mark.complete_from for state in states.values())
+        skips_old = start == "latest" and all(state.position < 0 for state in states.values())
         for place, state in states.items():
             position = state.position
             if position < 0:
-                position = state.high if start == "latest" else state.low
+                position = state.high if skips_old else state.low
             elif position < state.low:
                 log.warning(
                     "records were deleted before they were read",
@@ -114,6 +126,21 @@ class Processor:
             place: self._windows.first_needed(place, after) for place, after in self.next_offsets.items()
         }, self._windows.mark
 
+    @property
+    def newest(self) -> int:
+        """When the newest record of all was observed, in ns."""
+        return max(self._seen.values(), default=0)
+
+    @property
+    def needs_ends(self) -> bool:
+        """Whether results wait for a call of `set_ends`."""
+        return self._windows.due <= self.newest and not self._behind()
+
+    def set_ends(self, earlier: Mapping[Place, int], ends: Mapping[Place, int]) -> Iterator[Event]:
+        """Note where all partitions end now, and where they did a moment `earlier`. Yield the complete results."""
+        self._earlier, self._ends, self._covered = earlier, ends, self.newest
+        return self._emit()
+
     def process(self, place: Place, fetched: Fetched) -> Iterator[Event]:
         """Process records, and yield the results that they complete. Raises KafkaError if records are missing."""
         if fetched.start > self.next_offsets[place]:
@@ -125,11 +152,9 @@ class Processor:
             self.next_offsets[place] = record.offset + 1
             event = self._read(record.value)
             if event is not None:
-                yield from self._process_event(event, place, record.offset)
+                self._add(event, place, record.offset)
         self.next_offsets[place] = max(self.next_offsets[place], fetched.end)
-        if fetched.is_at_end:
-            self._at_end.add(place)
-            yield from self._windows.emit(self._time())
+        yield from self._emit()
         if self._windows.late > late:
             PROCESSED_LATE.labels(self._role).inc(self._windows.late - late)
             log.info("late records", extra={"role": self._role, "records": self._windows.late - late})
@@ -145,24 +170,26 @@ class Processor:
             return None
         return event
 
-    def _process_event(self, event: Event, place: Place, offset: int) -> Iterator[Event]:
+    def _add(self, event: Event, place: Place, offset: int) -> None:
         if place in self._truncated:
             self._truncated.discard(place)
             mark = self._windows.mark
             self._windows.mark = msgspec.structs.replace(mark, complete_from=max(mark.complete_from, event.observed_at))
-        self._at_end.discard(place)
         self._seen[place] = max(self._seen.get(place, 0), event.observed_at)
-        yield from self._windows.emit(self._time())
+        if offset < self._earlier.get(place, 0):
+            self._covered = max(self._covered, event.observed_at)
         self._windows.add(event, place, offset)
 
-    def _time(self) -> int:
-        """Return the time up to which all was seen: the slowest partition's, or the newest if all are at their end."""
-        behind = [self._seen.get(place, 0) for place in self.next_offsets if place not in self._at_end]
-        return min(behind) if behind else max(self._seen.values(), default=0)
+    def _behind(self) -> list[Place]:
+        """Return the partitions that are not read to their end, including added ones that are not assigned yet."""
+        return [place for place, end in self._ends.items() if self.next_offsets.get(place, 0) < end]
+
+    def _emit(self) -> Iterator[Event]:
+        return self._windows.emit(min([self._covered, *(self._seen.get(place, 0) for place in self._behind())]))
 
 
 class ProcessingPart(FaustPart):
-    """The Faust application of a role, run as part of a worker. It shares the work with other workers of the role."""
+    """The Faust application of a role, run as part of a worker."""
 
     def __init__(
         self,
@@ -179,10 +206,10 @@ class ProcessingPart(FaustPart):
         self._topics = {kafka.name(topic): topic for topic in ROLES[role].topics}
         self._group = f"{role}-positions"
         self._publisher = Publisher(kafka)
-        self._processors: dict[int, Processor] = {}
-        """By partition, or a single one for all."""
-        self._uncommitted: set[int] = set()
-        """Processors that have published results since their last commit."""
+        self._processor: Processor | None = None
+        """None while this worker stands by."""
+        self._has_published = False
+        """Whether there are results since the last commit."""
         self._generation = 0
         self._clock = SteadyClock()
 
@@ -191,14 +218,13 @@ class ProcessingPart(FaustPart):
 
     def make_app(self, data_dir: Path | None = None) -> faust.App:
         """Build the application: one agent that processes fetched records and commits its own offsets."""
-        by_partition = ROLES[self._role].by_partition
         app = make_app(
             self._kafka,
             self._group,
             partial(FetchTransport, self._begin),
             worker=self._worker,
             data_dir=data_dir,
-            PartitionAssignor=PartitionAssignor if by_partition else OneWorker,
+            PartitionAssignor=OneWorker,
             consumer_auto_offset_reset="none",
             broker_max_poll_records=FETCH_RECORDS,
             stream_buffer_maxsize=FETCHES,
@@ -235,39 +261,25 @@ class ProcessingPart(FaustPart):
         return app
 
     async def _begin(self, assigned: set[TP], generation: int) -> Mapping[TP, int]:
-        """Return the offsets to read from. Partitions that this worker had before continue unchanged."""
+        """Return the offsets to read from. A worker that has kept its partitions continues unchanged."""
         async with self._turn:
-            if generation not in (self._generation, self._generation + 1):
-                self._processors = {}  # other workers may have had them since, and published more
+            places = sorted((self._topics[topic], n) for topic, n in assigned)
+            if not places or generation not in (self._generation, self._generation + 1):
+                self._processor, self._has_published = None, False  # another worker may have published more
             self._generation = generation
-            parts: dict[int, set[Place]] = {}
-            for topic, partition in assigned:
-                parts.setdefault(self._part(partition), set()).add((self._topics[topic], partition))
-            known = {part: self._processors.get(part) for part in parts}
-            new = {
-                part
-                for part, places in parts.items()
-                if (old := known[part]) is None or old.next_offsets.keys() != places
-            }
-            states = await asyncio.to_thread(self._read_states, [place for part in new for place in parts[part]])
-            for part in new:
-                part_states = {place: states[place] for place in parts[part]}
-                known[part] = Processor(self._role, self._windows(), part_states, self._start, self._clock.latest)
-            self._uncommitted &= parts.keys() - new
-            self._processors = {part: processor for part, processor in known.items() if processor is not None}
-            positions = [processor.next_offsets for processor in self._processors.values()]
-            return {TP(self._kafka.name(topic), n): at for each in positions for (topic, n), at in each.items()}
-
-    def _part(self, partition: int) -> int:
-        return partition if ROLES[self._role].by_partition else 0
+            if not places:
+                return {}
+            if self._processor is None:
+                states = await asyncio.to_thread(self._read_states, places)
+                self._processor = Processor(self._role, self._windows(), states, self._start, self._clock.latest)
+            offsets = self._processor.next_offsets
+            return {TP(self._kafka.name(topic), n): offsets.setdefault((topic, n), 0) for topic, n in places}
 
     def _read_states(self, places: list[Place]) -> dict[Place, PartitionState]:
         """Return the committed and available offsets of partitions. Raises KafkaException, KafkaError."""
-        if not places:
-            return {}
-        bounds = bounds_of(self._kafka, places)
         with Reader(self._kafka, group=self._group) as reader:
             committed = reader.committed(places)
+        bounds = bounds_of(self._kafka, places, reached={place: at.offset for place, at in committed.items()})
         found = {}
         for place, position in committed.items():
             mark = msgspec.json.decode(position.metadata or "{}", type=Mark) if position.offset >= 0 else Mark()
@@ -275,15 +287,29 @@ class ProcessingPart(FaustPart):
         return found
 
     async def _process(self, place: TP, fetched: Fetched) -> None:
-        part = self._part(place.partition)
-        processor, input_place = self._processors[part], (self._topics[place.topic], place.partition)
-        if await asyncio.to_thread(self._publish, processor, input_place, fetched):
-            self._uncommitted.add(part)
+        if (processor := self._processor) is not None:
+            results = self._results(processor, (self._topics[place.topic], place.partition), fetched)
+            self._has_published |= await asyncio.to_thread(self._publish, results)
 
-    def _publish(self, processor: Processor, place: Place, fetched: Fetched) -> bool:
-        """Publish completed results. Return whether there were any, once they have arrived."""
+    def _results(self, processor: Processor, place: Place, fetched: Fetched) -> Iterator[Event]:
+        yield from processor.process(place, fetched)
+        if processor.needs_ends:
+            earlier = ends = self._read_ends()
+            if self._clock() - processor.newest > LATENESS_NS:
+                time.sleep(SETTLE_S)
+                ends = self._read_ends()
+            yield from processor.set_ends(earlier, ends)
+
+    def _read_ends(self) -> dict[Place, int]:
+        """Return where the partitions end, including the records that an open transaction hides. Raises KafkaError."""
+        places = current_places(self._kafka, self._topics.values())
+        bounds = bounds_of(self._kafka, places, level=IsolationLevel.READ_UNCOMMITTED)
+        return {place: high for place, (_, high) in bounds.items()}
+
+    def _publish(self, results: Iterator[Event]) -> bool:
+        """Publish results. Return whether there were any, once they have arrived."""
         has_results = False
-        for event in processor.process(place, fetched):
+        for event in results:
             self._publisher.send(event)
             PROCESSED.labels(self._role, type(event).__name__).inc()
             has_results = True
@@ -292,9 +318,10 @@ class ProcessingPart(FaustPart):
         return has_results
 
     async def _commit(self, consumer: FetchConsumer) -> None:
-        """Commit the offsets of all processors that have published results."""
-        while self._uncommitted:
-            positions, mark = self._processors[self._uncommitted.pop()].to_commit()
+        """Commit the offsets if results have been published."""
+        if self._has_published and self._processor is not None:
+            self._has_published = False
+            positions, mark = self._processor.to_commit()
             offsets = {TP(self._kafka.name(topic), n): position for (topic, n), position in positions.items()}
             if not await consumer.commit_with_note(offsets, msgspec.json.encode(mark).decode()):
                 log.info("another worker took over, and publishes some results again", extra={"role": self._role})

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from quorum.connectors.feeds.protocol import Feed
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
-from quorum.schemas.topics import TOPICS
+from quorum.streams.kafka.lag import current_places
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka_log import KafkaLog
@@ -36,8 +36,8 @@ def fed(kafka: Kafka, feed: Feed, host: type[FeedHost] = FeedHost, *, stale_s: f
 
 def published(kafka: Kafka, topic: str) -> list[Event]:
     """Return the events on a topic, partition by partition."""
-    partitions = next(each.partitions for each in TOPICS if each.name == topic)
-    return [decode(each.value() or b"") for n in range(partitions) for each in read_back(kafka, topic, n, 0)]
+    places = current_places(kafka, [topic])
+    return [decode(each.value() or b"") for place in places for each in read_back(kafka, *place, 0)]
 
 
 async def wait_for_published(kafka: Kafka, topic: str, count: int) -> None:

@@ -12,9 +12,10 @@ from msgspec import structs
 from deploy.kafka.broker import Broker
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.admin import MS_PER_DAY, create_topics, delete_topics
+from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.topic_rules import MS_PER_DAY
 from tests.patience import PATIENCE_S, wait_for
 
 
@@ -89,22 +90,23 @@ def test_rehearsal_topics_keep_records_forever(kafka: Kafka) -> None:
     assert {name for name, config in found.items() if config["max.message.bytes"] == "16000000"} == {
         "journal",
         "snapshots",
+        "strategy-states",
         "paper-accounts",
     }
 
 
 def test_rejects_topics_with_a_wrong_partition_count(empty: Kafka) -> None:
-    make(empty, {"ticks": 3, "orders": 16})
+    make(empty, {"ticks": 3, "orders": 1})
     with pytest.raises(KafkaError) as refused:
         create_topics(empty)
-    assert f"{empty.name('ticks')} has 3, not 8; {empty.name('orders')} has 16, not 8" in str(refused.value)
-    assert partitions(empty) == {"ticks": 3, "orders": 16}
+    assert f"({empty.name('orders')} has 1 and needs 8); add the others" in str(refused.value)
+    assert partitions(empty) == {"ticks": 3, "orders": 1}
 
 
 @pytest.mark.nightly
 def test_rejects_a_replication_factor_above_the_broker_count(empty: Kafka) -> None:
     with pytest.raises(KafkaError, match=rf"did not create topic {empty.name('ticks')}: .*replication factor"):
-        create_topics(empty, replication=2)
+        create_topics(structs.replace(empty, replicas=2))
 
 
 def test_deleting_topics_spares_other_namespaces(kafka: Kafka, empty: Kafka) -> None:

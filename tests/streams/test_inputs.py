@@ -17,7 +17,7 @@ from quorum.streams.journal import inputs, sharing
 from quorum.streams.journal.intake import head_of
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.kafka.settings import Kafka
-from tests.system.kafka.broker import Broker
+from tests.system.kafka.broker import Broker, Partition
 from tests.system.kernel import START, Kernel
 from tests.system.seams import simulated
 from tests.system.threads import Thread
@@ -34,6 +34,7 @@ class Stage:
     def __init__(self, seed: int) -> None:
         self.kernel, self.random, self.readers = Kernel(seed), Random(seed), Readers()
         self.broker = Broker(self.kernel)
+        del self.broker.topics[TICKS.name][TICKS.partitions :]
         self.keys: list[list[str]] = [[] for _ in range(TICKS.partitions)]
         """Key of each record, by partition. A record without a key is garbage, which every sequencer sees."""
 
@@ -79,7 +80,7 @@ class Follower:
         records = self.inputs.poll(wait_s, 0.0, {self._key})
         self.times += [head_of(record.value).observed_at for record in records]
         for n, keys in enumerate(self._stage.keys):
-            start, end = before[str(n)], self.offsets[TICKS.name][str(n)]
+            start, end = before.get(str(n), 0), self.offsets[TICKS.name].get(str(n), 0)
             assert start <= end
             expected = [offset for offset in range(start, end) if keys[offset] in (self._key, "")]
             assert [record.offset for record in records if record.partition == n] == expected
@@ -171,6 +172,32 @@ def test_sequencers_find_one_reader_again_after_pauses_and_failures(seed: int, m
     stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])
     assert counts["failures"]
     assert counts["readers"] == 1
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_sequencers_read_added_partitions_from_their_first_record_and_share_a_reader_again(seed: int) -> None:
+    stage, readers = Stage(seed), list[int]()
+    partitions = stage.broker.topics[TICKS.name]
+
+    def produce() -> None:
+        for n in range(200):
+            if n in (30, 35, 90):
+                partitions.append(Partition(TICKS.name, len(partitions)))
+                stage.keys.append([])
+            stage.write(n % len(partitions), stage.kernel.now)
+            stage.kernel.sleep(0.1)
+        readers.append(len(stage.readers.open))
+
+    def follow(key: str) -> None:
+        follower = Follower(stage, key)
+        follower.begin()
+        while not readers:
+            follower.turn()
+        follower.catch_up()
+        assert follower.inputs.lags() == [(TICKS.name, n, 0) for n in range(5)]
+
+    stage.run(produce, *[lambda key=key: follow(key) for key in KEYS])
+    assert readers == [1]
 
 
 def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from random import Random
 from types import SimpleNamespace
 from typing import Any, cast
 
@@ -14,6 +15,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.faust.fetching import Fetched, OneWorker
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import Place
 from quorum.streams.processing.windows import Mark, bar_windows
 from quorum.streams.processing.workers import PartitionState, ProcessingPart, Processor
 from tests.connectors.processed.trades import AT, trade
@@ -26,7 +28,7 @@ def fetched(start: int, end: int, first: int | None = None) -> Fetched:
     """Return the records from `first`, or `start`, to `end`."""
     first = start if first is None else first
     records = [SimpleNamespace(offset=n, value=encode(EVENTS[n])) for n in range(first, end)]
-    return Fetched(start, cast("Any", records), end, is_at_end=end == len(EVENTS))
+    return Fetched(start, cast("Any", records), end)
 
 
 def begun(position: PartitionState = PartitionState(-1, Mark(), 0, len(EVENTS)), start: Any = "earliest") -> Processor:  # noqa: B008 - frozen
@@ -34,7 +36,37 @@ def begun(position: PartitionState = PartitionState(-1, Mark(), 0, len(EVENTS)),
 
 
 def process(processor: Processor, *fetches: Fetched) -> list[Event]:
-    return [event for each in fetches for event in processor.process(PLACE, each)]
+    results = [event for each in fetches for event in processor.process(PLACE, each)]
+    ends = dict(processor.next_offsets)
+    return [*results, *processor.set_ends(ends, ends)]
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_bars_do_not_depend_on_partitions_the_order_of_fetches_or_restarts(seed: int) -> None:
+    random, unsent = Random(seed), EVENTS[::-1]
+    topic: dict[Place, list[SimpleNamespace]] = {("ticks", n): [] for n in range(3)}
+    ends = dict.fromkeys(topic, 0)
+
+    def resume(offsets: Mapping[Place, int], mark: Mark) -> Processor:
+        states = {place: PartitionState(offsets.get(place, -1), mark, 0, end) for place, end in ends.items()}
+        return Processor("bars", bar_windows(), states, "latest", clock=lambda: AT + 10**16)
+
+    processor, bars = resume({}, Mark()), list[Event]()
+    while unsent or processor.next_offsets != ends:
+        place, draw = random.choice([*topic]), random.random()
+        if unsent and draw < 0.5:
+            topic[place].append(SimpleNamespace(offset=ends[place], value=encode(unsent.pop())))
+            ends = ends | {place: ends[place] + 1}
+        elif unsent and draw < 0.55:
+            topic["ticks", len(topic)], ends = [], ends | {("ticks", len(topic)): 0}
+        elif unsent and draw < 0.65:
+            processor = resume(*processor.to_commit())
+        else:
+            start = processor.next_offsets.setdefault(place, 0)
+            end = random.randint(start, ends[place])
+            bars += processor.process(place, Fetched(start, cast("Any", topic[place][start:end]), end))
+            bars += processor.set_ends(ends, ends) if processor.needs_ends else ()
+    assert bars == process(begun(), fetched(0, len(EVENTS)))
 
 
 def test_counts_redelivered_records_once() -> None:
@@ -52,7 +84,7 @@ def test_detects_a_missing_fetch() -> None:
 
 def test_accepts_offsets_without_records() -> None:
     processor = begun()
-    process(processor, fetched(0, 5), Fetched(5, (), 7, is_at_end=False), fetched(7, 9, first=8))
+    process(processor, fetched(0, 5), Fetched(5, (), 7), fetched(7, 9, first=8))
     assert processor.next_offsets == {PLACE: 9}
 
 

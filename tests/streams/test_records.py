@@ -50,8 +50,7 @@ def test_the_position_counts_even_if_another_version_wrote_the_entries() -> None
         GENUINE._replace(headers=frame_headers(POSITION, 1)),
         GENUINE._replace(headers=frame_headers(Position({"btc": 6}), 2)),
         GENUINE._replace(headers=frame_headers(Position({"btc": 2**63}), 2)),
-        GENUINE._replace(headers=frame_headers(Position({"btc": 7}, {"fills": {"x": 1}}), 2)),
-        GENUINE._replace(headers=frame_headers(Position({"btc": 7}, {"fills": {"9999": 1}}), 2)),
+        GENUINE._replace(headers=frame_headers(Position({"btc": 7}, {"fills": {"0": -1}}), 2)),
         *(
             GENUINE._replace(headers=[("count", b"2"), ("position", position)])
             for position in (None, b"{}", b'{"seqs":{"\xff":1}}', b'{"a":' * 100_000)

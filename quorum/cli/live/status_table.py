@@ -27,7 +27,7 @@ _EFFECTS = {
     "alert": ("has a warning that blocks nothing", "yellow"),
 }
 COLUMNS = ("book", "state", "money", "equity", "PnL today", "price age", "orders")
-RIGHT = frozenset({"equity", "PnL today", "price age", "orders", "quantity", "price", "open PnL"})
+RIGHT = frozenset({"equity", "PnL today", "price age", "orders", "quantity", "price", "age", "open PnL"})
 
 
 def table_of(overview: Overview, now: int, *, retired: bool = False) -> RenderableType:
@@ -84,11 +84,12 @@ def _positions(status: BookStatus) -> Iterator[RenderableType]:
         own = ", through your own executor" if status.money == "unknown" else ""
         yield Text(printable(f"{name} trades {status.money_text}{own}"), style="bold yellow")
     if status.holdings:
-        table = _table(("instrument", "quantity", "price", "open PnL", "protection"), wrapping="protection")
+        table = _table(("instrument", "quantity", "price", "age", "open PnL", "protection"), wrapping="protection")
         for held in status.holdings:
             price = "-" if held.price is None else f"{held.price:,.8g}"
+            age = age_text(status.now - held.priced_at) if held.priced_at else "-"
             instrument = Text(printable(held.instrument))
-            table.add_row(instrument, f"{held.quantity:f}", price, signed(held.unrealised_pnl), held.stop_text)
+            table.add_row(instrument, f"{held.quantity:f}", price, age, signed(held.unrealised_pnl), held.stop_text)
         yield from (Text(f"{name} holds:"), table)
     if not status.positions_known:
         yield Text(f"{name} may hold unknown positions", style="bold red")

@@ -6,6 +6,7 @@ agent decides where to start reading, and only `FetchConsumer.commit_with_note` 
 
 from __future__ import annotations
 
+import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -17,7 +18,7 @@ from faust.transport.drivers.aiokafka import Transport
 from faust.types import TP
 from faust.types.tuples import ConsumerMessage
 
-from quorum.streams.kafka.faust.running import CommittedConsumer, CommittedThread
+from quorum.streams.kafka.faust.running import SESSION_S, CommittedConsumer, CommittedThread
 
 StartOffsets = Callable[[set[TP], int], Awaitable[Mapping[TP, int]]]
 """Returns the offsets to start from, given the assigned partitions and the generation of the consumer group."""
@@ -31,8 +32,6 @@ class Fetched(NamedTuple):
     records: Sequence[ConsumerRecord[bytes, bytes]]
     end: int
     """First offset of the next fetch. Transaction markers take offsets too, so `records` may be empty."""
-    is_at_end: bool
-    """Whether the fetch reached the end of the partition."""
 
 
 class _FetchThread(CommittedThread):
@@ -41,11 +40,11 @@ class _FetchThread(CommittedThread):
     def __init__(self, *args: Any, **kwargs: Any) -> None:  # noqa: ANN401 - Faust's own
         super().__init__(*args, **kwargs)
         self._next: dict[TP, int] = {}
-        self._ended: set[TP] = set()
+        self._rejoin_at = 0.0
 
     async def begin(self, positions: Mapping[TP, int]) -> None:
         """Continue reading at `positions`. Raises IllegalStateError and reads nothing during a rebalance."""
-        self._next, self._ended = {}, set()
+        self._next = {}
         for place, offset in positions.items():
             self._ensure_consumer().seek(TopicPartition(*place), offset)
         self._next = dict(positions)
@@ -68,13 +67,21 @@ class _FetchThread(CommittedThread):
         records = await super()._fetch_records(consumer, active_partitions, timeout, max_records)
         fetched: dict[TP, list[Fetched]] = {}
         for place in self._next.keys() & consumer.assignment():
-            start, end, stable = self._next[place], await consumer.position(place), consumer.last_stable_offset(place)
-            is_at_end = stable is not None and end >= stable
-            if end > start or (is_at_end and place not in self._ended):
-                fetched[place] = [Fetched(start, records.get(place, ()), end, is_at_end)]
+            start, end = self._next[place], await consumer.position(place)
+            if end > start:
+                fetched[place] = [Fetched(start, records.get(place, ()), end)]
                 self._next[place] = end
-                (self._ended.add if is_at_end else self._ended.discard)(place)
+        self._claim_added(consumer)
         return fetched
+
+    def _claim_added(self, consumer: AIOKafkaConsumer) -> None:
+        """Ask for a new assignment if ours lacks partitions. A named worker that restarts gets its old one back."""
+        if not self._next or time.monotonic() < self._rejoin_at:
+            return
+        self._rejoin_at = time.monotonic() + SESSION_S
+        topics = {topic for topic, _ in self._next}
+        if any((topic, n) not in self._next for topic in topics for n in consumer.partitions_for_topic(topic) or ()):
+            consumer._coordinator.request_rejoin()  # noqa: SLF001 - aiokafka has no public call for it
 
 
 class FetchConsumer(CommittedConsumer):
@@ -109,7 +116,7 @@ class FetchConsumer(CommittedConsumer):
 
 
 class FetchTransport(Transport):
-    """Faust's aiokafka transport with `FetchConsumer`."""
+    """Faust's aiokafka transport with `FetchConsumer`. Use it with `OneWorker`."""
 
     Consumer = FetchConsumer
 

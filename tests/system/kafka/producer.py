@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Message, TopicPartition
+from confluent_kafka import IsolationLevel, KafkaError, KafkaException, Message, TopicCollection, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.base import NS_PER_MS
@@ -164,6 +164,7 @@ class AdminClient:
     def list_offsets(
         self, specs: Mapping[TopicPartition, Any], *, isolation_level: IsolationLevel, request_timeout: float
     ) -> dict[TopicPartition, SimpleNamespace]:
+        """Answer every request but that for the end with offset 0, also one for a time."""
         broker, is_committed = self._broker, isolation_level == IsolationLevel.READ_COMMITTED
         latest = type(OffsetSpec.latest())  # type: ignore[no-untyped-call]
 
@@ -173,15 +174,19 @@ class AdminClient:
                 for at, spec in specs.items()
             }
 
-        found = broker.request("list offsets", find, request_timeout)
-        return {at: SimpleNamespace(result=partial(SimpleNamespace, offset=end)) for at, end in found.items()}
+        found = Future(broker.kernel).resolve(broker.request, "list offsets", find, request_timeout)
+        return {at: SimpleNamespace(result=lambda at=at: SimpleNamespace(offset=found.result()[at])) for at in specs}
 
     def list_topics(self, timeout: float) -> SimpleNamespace:
-        return self._broker.request("metadata", lambda: SimpleNamespace(cluster_id="simulated"), timeout)
+        return self._broker.request("metadata", lambda: SimpleNamespace(cluster_id="simulated", brokers=[1]), timeout)
 
-    def describe_topics(self, _topics: object, request_timeout: float) -> dict[str, Future]:
-        """Return no errors: the cluster has no access control."""
-        return {}
+    def describe_topics(self, topics: TopicCollection, request_timeout: float) -> dict[str, Future]:
+        """Answer at once, and without errors: the cluster has no access control."""
+
+        def describe(name: str) -> SimpleNamespace:
+            return SimpleNamespace(topic_id=name, partitions=list(self._broker.topics[name]))
+
+        return {name: Future(self._broker.kernel).resolve(describe, name) for name in topics.topic_names}
 
     def poll(self, timeout: float) -> None:
         """Report no connection errors."""

@@ -7,16 +7,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from logging import getLogger
-from typing import Protocol
+from typing import Any, Protocol
 
 from confluent_kafka import KafkaException, Message, Producer
+from msgspec.structs import replace
 
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPIC_OF
-from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import backwards, bounds, read_back, start_of_book
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.publisher import Header, produce
+from quorum.streams.kafka.reading import backwards, read_back, start_of_book
 from quorum.streams.kafka.records import header_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.tokens import new_client
 from quorum.streams.kafka.wire import OFFSET
 from quorum.streams.monitoring import metrics
 
@@ -27,6 +30,10 @@ LOOK_BACK_OFFSETS = 256
 """Offsets searched for a state's last entry. A book has a clock entry every second, so it is rarely further back."""
 UPGRADE = "/upgrade"
 """Ends the key of the state at which the software last changed, so that compaction keeps it beside the newest."""
+PIECE = "/piece-"
+"""With a number from 1, ends the keys of the records that continue a state which is too large for one."""
+ENVELOPE_BYTES = 10_000
+"""Room in a record for all but the state."""
 log = getLogger("quorum.snapshots")
 
 
@@ -58,7 +65,11 @@ def restore(
     """
     starts: dict[str, int] = {}
     pending = {key.encode(): key for key in books}
+    pieces: dict[bytes, Message] = {}
     for message in backwards(kafka, topic, partition) if pending else ():
+        if PIECE.encode() in (message.key() or b""):
+            pieces[message.key() or b""] = message
+            continue
         name, at = (message.key() or b"").removesuffix(UPGRADE.encode()), _offset_of(message)
         key, is_in_reach = pending.get(name), before is None or 0 <= at <= before
         if key is None or not (is_in_reach or (since_upgrade and name != message.key())):
@@ -67,7 +78,7 @@ def restore(
         if saved and topic != ACCOUNTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
             log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
             continue
-        if saved is not None and books[key].restore(saved):
+        if saved is not None and books[key].restore(_whole(saved, pieces)):
             starts[key] = max(0, at)
             del pending[key.encode()]
         else:
@@ -75,6 +86,25 @@ def restore(
         if not pending:
             break
     return starts | {key: start_of_book(kafka, books[key].name) for key in pending.values()}
+
+
+def _whole(first: StateSaved, pieces: Mapping[bytes, Message]) -> StateSaved:
+    """Return a state with the pieces that were written after it. If one is missing, its hash will not match."""
+    states = [first.state]
+    while (message := pieces.get(f"{first.key}{PIECE}{len(states)}".encode())) is not None:
+        piece = read_own(message, StateSaved)
+        if piece is None or piece.state_sha256 != first.state_sha256:
+            break
+        states.append(piece.state)
+    return replace(first, state=b"".join(states))
+
+
+def produce_state(kafka: Kafka, producer: Producer, saved: StateSaved, *headers: Header, **options: Any) -> None:  # noqa: ANN401 - the client's own
+    """Queue a state in as many records as the cluster's limit on size requires."""
+    topic, size = kafka.name(TOPIC_OF[type(saved)]), (kafka.max_message_bytes - ENVELOPE_BYTES) * 3 // 4  # base64
+    for n, at in enumerate(range(0, len(saved.state) or 1, size)):
+        piece = replace(saved, key=f"{saved.key}{PIECE}{n}" if n else saved.key, state=saved.state[at : at + size])
+        produce(producer, topic, piece, partition_of(saved.book), *headers, **options)
 
 
 def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: int) -> bool:
@@ -92,7 +122,8 @@ def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: i
                 return is_next and (last.observed_at == observed_at if last else entry.observed_at >= observed_at)
             last = entry
     is_last = last is None or (last.seq, last.observed_at) == (seq, observed_at)
-    return is_last and offset <= bounds(kafka, JOURNAL, partition)[1]
+    place = JOURNAL, partition
+    return is_last and offset <= bounds_of(kafka, [place], reached={place: offset})[place][1]
 
 
 def _offset_of(message: Message) -> int:
@@ -107,18 +138,16 @@ class Snapshots:
     def __init__(self, kafka: Kafka) -> None:
         """Create the producer; it connects with the first state."""
         self._kafka = kafka
-        self._producer = Producer(kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
+        self._producer = new_client(Producer, kafka.producer(message_timeout_ms=DELIVERY_TIMEOUT_MS))
 
     def save(self, saved: StateSaved, offset: int) -> None:
         """Send a state without waiting for delivery; a later `poll` reports failures.
 
         `offset` is the journal offset to resume from.
         """
-        report, topic = _reporter(saved), self._kafka.name(TOPIC_OF[type(saved)])
+        report = _reporter(saved)
         try:
-            produce(
-                self._producer, topic, saved, partition_of(saved.book), (OFFSET, b"%d" % offset), on_delivery=report
-            )
+            produce_state(self._kafka, self._producer, saved, (OFFSET, b"%d" % offset), on_delivery=report)
         except (BufferError, KafkaException) as error:
             report(error, None)
 

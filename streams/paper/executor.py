@@ -161,8 +161,10 @@ class PaperExecutor(Part):
         self._next_offsets = {topic: getattr(self._first_needed(), topic) for topic in self._topics.values()}
 
     def _bounds(self) -> dict[str, tuple[int, int]]:
+        furthest = map(max, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True))
         places = [(topic, self._partition) for topic in _TOPICS]
-        return {topic: found for (topic, _), found in bounds_of(self._kafka, places).items()}
+        reached = dict(zip(places, furthest, strict=False))  # nothing without books
+        return {topic: found for (topic, _), found in bounds_of(self._kafka, places, reached=reached).items()}
 
     def _first_needed(self) -> Offsets:
         return Offsets(*map(min, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True)))

@@ -148,7 +148,10 @@ def a_fenced_writer_adds_nothing(cluster: Cluster) -> None:
 
 
 def a_transaction_that_times_out_is_aborted(cluster: Cluster) -> None:
-    slow = cluster.producer(cluster.kafka.producer(transactional_id=cluster.topic, transaction_timeout_ms=5_000))
+    slow = cluster.producer(
+        cluster.kafka.producer(transactional_id=cluster.topic)
+        | {"transaction.timeout.ms": 5_000, "socket.timeout.ms": 4_900}
+    )
     slow.init_transactions(PATIENCE_S)
     cluster.begin(b"slow", producer=slow)
     assert cluster.committed(2) == []

@@ -31,7 +31,7 @@ BUGS = {
         1,
         "streams.journal.writer",
         "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
-        "found = self._recover()\n"
+        "found, self._resumed_at = self._recover(), None\n"  # without the second defence
         "        self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return found",
     ),
     "new-transactional-id": Bug(

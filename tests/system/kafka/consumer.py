@@ -10,6 +10,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from functools import partial
+from types import SimpleNamespace
 from typing import Any, cast
 
 from confluent_kafka import KafkaError, KafkaException, Message, TopicPartition
@@ -173,6 +174,9 @@ class Consumer:
                 cursor.offset = min(cursor.offset, cast("int", message.offset()))
             else:
                 self._queue.append(message)
+
+    def list_topics(self, timeout: float) -> SimpleNamespace:
+        return self._broker.request("metadata", lambda: SimpleNamespace(brokers=[1]), timeout)
 
     def get_watermark_offsets(
         self, at: TopicPartition, timeout: float = FOREVER_S, *, cached: bool = False

@@ -43,8 +43,14 @@ START_S = 300.0
 STOP_S = 30.0
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 JAVA = ("java", "-Djava.awt.headless=true")
-FAST_START = ("-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
-"""Shortens the startup: the optimizing compiler pays off only in a long-running broker."""
+FAST_START = (
+    "-Xmx512m",
+    "-XX:+UseSerialGC",
+    "-XX:TieredStopAtLevel=1",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:-BytecodeVerificationRemote",
+)
+"""Shortens the startup: the optimizing compiler pays off only in a long-running broker, and the jars have checksums."""
 SHORT_PAUSES = ("-Xmx1g", "-XX:+UseZGC")
 """Collects garbage while the broker runs. Under load, the serial collector stops it for 40 ms every few seconds."""
 

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from ctypes import c_int32
+from functools import reduce
+from operator import itemgetter
 from pathlib import Path
 from typing import Self
 
@@ -57,6 +61,17 @@ class ThreeBrokers:
     def leader(self, topic: str, partition: int) -> Broker:
         """Return the broker that leads a partition. `topic` is the name on the cluster."""
         return self.brokers[_metadata(self.bootstrap).topics[topic].partitions[partition].leader]
+
+    def coordinator(self, topic: str, name: str) -> Broker:
+        """Return the coordinator of a group in `__consumer_offsets`, or of a writer in `__transaction_state`."""
+        java_hash = reduce(lambda total, letter: c_int32(31 * total + ord(letter)).value, name, 0)
+        return self.leader(topic, abs(java_hash) % len(_metadata(self.bootstrap).topics[topic].partitions))
+
+    def controller(self) -> Broker:
+        """Return the active controller. The metadata that clients get name a random broker instead."""
+        files = [broker.read("__cluster_metadata-0/quorum-state") for broker in self.brokers.values() if broker.pid]
+        elected = [state for state in map(json.loads, files) if state["leaderId"] in self.brokers]
+        return self.brokers[max(elected, key=itemgetter("leaderEpoch"))["leaderId"]]
 
     def _sees_all_in_sync(self, broker: Broker) -> bool:
         try:

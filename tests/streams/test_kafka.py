@@ -52,7 +52,9 @@ def test_reads_settings_from_the_environment(tmp_path: Path) -> None:
     assert kafka.client(client_id="x") == {
         "bootstrap.servers": "a:1,b:2",
         "security.protocol": "sasl_ssl",
-        "topic.metadata.refresh.interval.ms": 10_000,
+        "topic.metadata.refresh.interval.ms": 2_000,
+        "metadata.max.age.ms": 30_000,
+        "reconnect.backoff.max.ms": 1_000,
         "ssl.ca.location": str(authority),
         "sasl.mechanism": "SCRAM-SHA-512",
         "sasl.username": "desk",

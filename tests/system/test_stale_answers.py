@@ -1,0 +1,120 @@
+"""What replicated clusters answer for a moment while a leader changes. Real faults seldom hit that moment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from types import SimpleNamespace
+
+import pytest
+from confluent_kafka import KafkaError as Code
+from confluent_kafka import KafkaException
+
+from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
+from quorum.streams.journal.inputs import Inputs
+from quorum.streams.journal.writer import Journal
+from quorum.streams.kafka.failover import persist
+from quorum.streams.kafka.reading import read_back, read_journal
+from quorum.streams.kafka.settings import partition_of
+from tests.system.kafka.broker import Broker
+from tests.system.kafka.producer import AdminClient
+from tests.system.kernel import START, Kernel
+from tests.system.seams import simulated
+from tests.system.workers import KAFKA
+
+
+@pytest.fixture
+def broker(monkeypatch: pytest.MonkeyPatch) -> Broker:
+    """One of three brokers, with five records on `fills`."""
+    monkeypatch.setattr(AdminClient, "list_topics", lambda *_, **__: SimpleNamespace(brokers=[1, 2, 3]))
+    broker = Broker(Kernel(1))
+    for _ in range(5):
+        broker.topics[FILLS][0].append((None, b"{}", None, START // NS_PER_MS), None, START)
+    return broker
+
+
+def run(broker: Broker, work: Callable[[], None]) -> None:
+    with simulated(broker, {}):
+        broker.kernel.run(work)
+
+
+@pytest.mark.parametrize(
+    ("code", "brokers", "patience_s"),
+    [
+        (Code._TIMED_OUT, 3, 30),
+        (Code.OFFSET_NOT_AVAILABLE, 3, 30),
+        (Code.NOT_COORDINATOR, 3, 30),
+        (Code.UNKNOWN_TOPIC_OR_PART, 3, 5),
+        (Code.TOPIC_AUTHORIZATION_FAILED, 3, 0),
+        (Code._TRANSPORT, 1, 10),
+        (Code.UNKNOWN_TOPIC_OR_PART, 1, 0),
+    ],
+)
+def test_a_request_is_repeated_while_another_answer_is_possible(
+    broker: Broker, code: int, brokers: int, patience_s: int
+) -> None:
+    def fail(_wait_s: float) -> None:
+        raise KafkaException(Code(code))
+
+    def ask() -> None:
+        with pytest.raises(KafkaException):
+            persist(fail, lambda _: brokers, 10)
+        assert round((broker.kernel.now - START) / NS_PER_S) == patience_s
+
+    run(broker, ask)
+
+
+@pytest.mark.parametrize(("short_for_s", "resumes_at"), [(3, 5), (60, 0)])
+def test_a_topic_counts_as_replaced_only_if_it_stays_short(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch, short_for_s: int, resumes_at: int
+) -> None:
+    until = broker.kernel.after(short_for_s)
+    monkeypatch.setattr(broker.topics[FILLS][0], "end", lambda **_: 2 if broker.kernel.now < until else 5)
+
+    def resume() -> None:
+        inputs = Inputs(KAFKA, [each for each in TOPICS if each.name == FILLS], {FILLS: {"0": 5}}, "latest")
+        assert inputs.position[0] == resumes_at
+
+    run(broker, resume)
+
+
+def test_reading_goes_past_the_early_end_that_a_new_leader_shows(
+    broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fills, kernel = broker.topics[FILLS][0], broker.kernel
+    ends, until = iter([5]), kernel.after(3)  # the old leader gives one more answer
+    monkeypatch.setattr(fills, "end", lambda **_: next(ends, 2 if kernel.now < until else 6))
+    kernel.at(until, lambda _: fills.append((None, b"{}", None, until // NS_PER_MS), None, until))
+
+    def read() -> None:
+        assert [each.offset() for each in read_back(KAFKA, FILLS, 0, 0, 5)] == [0, 1, 2, 3, 4]
+
+    run(broker, read)
+
+
+def test_a_sequencer_commits_nothing_after_resuming_from_a_replaced_leader(broker: Broker) -> None:
+    kernel, n = broker.kernel, partition_of("a")
+
+    def opened() -> Journal:
+        journal = Journal(KAFKA, n)
+        journal.open()
+        return journal
+
+    def tick(journal: Journal) -> None:
+        journal.write([journal.entry(journal.clock("a", kernel.now), "a")])
+        kernel.sleep(1)
+
+    def take_over() -> None:
+        tick(opened())
+        old_end = broker.topics[JOURNAL][n].end()
+        tick(opened())
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(broker.topics[JOURNAL][n], "end", lambda **_: old_end)
+            misled = opened()
+        with pytest.raises(KafkaError, match="outdated end of journal"):
+            tick(misled)
+        tick(opened())
+        assert [entry.seq for entries in read_journal(KAFKA, "a") for entry in entries] == [1, 2, 3]
+
+    run(broker, take_over)

@@ -144,7 +144,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` and `telegram` (LGPL) and those for research.
-EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib --extra news
+EXTRAS = --extra live --extra oauth --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib --extra news
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

@@ -1,4 +1,4 @@
-# Three brokers with SASL/SCRAM over TLS, because Quorum's clients do not support IAM access control.
+# Three brokers with SASL/SCRAM over TLS, so that `quorum ops acl` can set and verify each role's rights.
 
 resource "aws_msk_configuration" "this" {
   name = var.name

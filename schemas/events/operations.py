@@ -36,7 +36,7 @@ class StateSaved(Event, frozen=True, kw_only=True):
     """A snapshot of the desk's state after journal entry `seq`."""
 
     state: bytes
-    """Workers read their own snapshots beyond this bound, up to the 16 MB that a record of the topic may have."""
+    """Workers read their own snapshots beyond this bound, and split those that exceed a record of the topic."""
     state_sha256: Name
 
 

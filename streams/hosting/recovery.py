@@ -37,7 +37,7 @@ def starts_of(event_log: EventLog, registry: Registry, files: Sequence[Book]) ->
 
 def refuse_archived(kafka: Kafka, registry: Registry, files: Sequence[Book], lake: str) -> None:
     """Raise BookError if only the lake knows a book. It would start anew, and its records would block the restore."""
-    for name in sorted({file.name for file in files} - {book.name for book in registry.books} - registry.retired):
+    for name in registry.unknown(files):
         is_new = name not in newest_position(kafka, partition_of(name)).seqs
         with suppress(StoreError):  # trading does not wait for a lake; the archiver reports it
             if is_new and name in open_store(lake).folders(f"{JOURNAL}/"):

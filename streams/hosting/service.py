@@ -20,7 +20,7 @@ from quorum.schemas.topics import Role as User
 from quorum.streams.event_log import EventLog
 from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.hosting.recovery import refuse_archived, starts_of
-from quorum.streams.kafka import admin
+from quorum.streams.kafka import admin, topic_check
 from quorum.streams.kafka.access_errors import await_rights
 from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.permissions import feed_roles
@@ -74,6 +74,8 @@ class Service(Process):
         registry = self.registry
         if lake:
             refuse_archived(self.kafka, registry, files, lake)
+        if not (move and move.source.store.fact("moved_to")):  # a sealed book can continue only here
+            self.event_log.admit(registry.unknown(files))
         starts = [move.start(x, registry.books) for x in files] if move else starts_of(self.event_log, registry, files)
         self.hide(keys_of([each.book for each in starts if each.book != each.file]))
         return starts
@@ -84,7 +86,7 @@ class Service(Process):
         start: Literal["earliest", "latest"] = "latest",
         *prepare: Callable[[], None],
         processes: int | None = 1,
-        books: Iterable[Book] = (),
+        books: Sequence[Book] = (),
     ) -> None:
         """Create missing topics, call `prepare`, and run the roles and parts once the cluster grants their rights.
 
@@ -96,6 +98,8 @@ class Service(Process):
         from quorum.streams.processes import Child, Job
 
         admin.create_topics(self.kafka)
+        if not books:  # or else `starts` has decided
+            topic_check.refuse_first_start(self.kafka)
         for step in prepare:
             step()
         with self, self.serving() as stopping:

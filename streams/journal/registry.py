@@ -46,6 +46,10 @@ class Registry(Part):
         """Why this version cannot read the latest settings of a book, by name."""
         self._started_at: dict[str, int] = {}
 
+    def unknown(self, books: Iterable[Book]) -> list[str]:
+        """Return the names of those books that neither run nor have been retired."""
+        return sorted({book.name for book in books} - {book.name for book in self.books} - self.retired)
+
     def book(self, name: str) -> Book:
         """Return the settings of a running book. Raises QuorumError if there is none of that name."""
         if book := self._running.get(name):

@@ -14,7 +14,7 @@ from logging import getLogger
 
 from confluent_kafka import KafkaError as Code
 from confluent_kafka import KafkaException, TopicCollection
-from confluent_kafka.admin import TopicDescription
+from confluent_kafka.admin import AclOperation, TopicDescription
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Role
@@ -26,6 +26,7 @@ from quorum.streams.kafka.permissions import (
     rights_of,
 )
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.topic_check import SettingsWatch
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Probe, Threads
 
@@ -40,7 +41,7 @@ def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping
     """Wait until this user has the rights that its roles need, then keep checking in the background.
 
     Return False if `stopping` was set first. While a right or a topic is missing, the health page reports "not ready"
-    and the reason.
+    and the reason. From then on, the topics' settings are watched too.
     """
     topics = {right.name for role in roles for right in rights_of(role) if right.kind == TOPIC}
 
@@ -64,6 +65,7 @@ def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping
     while probe.reason and not stopping.wait(RETRY_S):
         probe.reason = check()
     Threads().start("rights", probe.run, stopping)
+    Threads().start("topic settings", SettingsWatch(kafka).run, stopping)
     return not stopping.is_set()
 
 
@@ -73,7 +75,8 @@ def missing_rights(kafka: Kafka, roles: Iterable[Role]) -> list[Right]:
     Rights on groups and transactional ids are not checked, because looking up a group can be slow on a new cluster.
     Missing ones are reported when they are used. Raises KafkaError or KafkaException if no broker answers.
     """
-    needed = dict.fromkeys(right for role in roles for right in rights_of(role) if right.kind == TOPIC)
+    rights = dict.fromkeys(right for role in roles for right in rights_of(role) if right.kind == TOPIC)
+    needed = [each for each in rights if each.operation != AclOperation.DESCRIBE_CONFIGS]  # no role waits for this one
     admin = Cluster(kafka).admin
     topics = TopicCollection(sorted({kafka.name(right.name) for right in needed}))
     answers = admin.describe_topics(topics, include_authorized_operations=True, request_timeout=DESCRIBE_TIMEOUT_S)

@@ -38,6 +38,7 @@ from quorum.streams.kafka.permissions import (
     written_by,
 )
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.topic_rules import CLUSTER_HINT
 
 EVERYONE = "User:*"
 OPEN_BY_DEFAULT = "allow.everyone.if.no.acl.found"
@@ -237,7 +238,7 @@ def command_lines(rules: list[AclBinding]) -> Iterator[str]:
             f"--{kind_name(right.kind).replace(' ', '-')}",
         )
 
-    yield "# Set $CLUSTER to your connection options: --bootstrap-server HOST:PORT --command-config FILE"
+    yield CLUSTER_HINT
     for (*options, kind), group in groupby(sorted(rules, key=group_key), key=group_key):
         names = [part for rule in group for part in (kind, rule.name)]
         yield f"kafka-acls.sh $CLUSTER --add {join([*options, *names])}"

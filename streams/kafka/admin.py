@@ -15,6 +15,7 @@ from confluent_kafka.admin import (
     AlterConfigOpType,
     ConfigEntry,
     ConfigResource,
+    NewPartitions,
     NewTopic,
     ResourceType,
 )
@@ -27,7 +28,7 @@ from quorum.streams.kafka.permissions import TOPIC, Right, denied
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.kafka.topic_check import wanted_replicas
 from quorum.streams.kafka.topic_rules import REPLICAS, planned
-from quorum.streams.kafka.wire import PARTITIONS_OF
+from quorum.streams.kafka.wire import PARTITIONS_OF, Place
 
 log = getLogger("quorum.topics")
 
@@ -69,6 +70,21 @@ def _replicas(kafka: Kafka, cluster: Cluster, brokers: int, absent: str) -> int:
     level = INFO if kafka.brokers[0].startswith(("127.", "localhost:")) else WARNING
     log.log(level, "the cluster has a single broker, so new topics get one replica, and are lost with its disk")
     return 1
+
+
+def add_partitions(kafka: Kafka, places: Iterable[Place]) -> None:
+    """Enlarge existing topics until they have these partitions. Raises KafkaError if the brokers refuse."""
+    cluster = Cluster(kafka)
+    existing, _ = cluster.partitions()
+    last = {topic: n for topic, n in sorted(places) if n >= existing[kafka.name(topic)]}
+    if not last:
+        return
+    counts = {kafka.name(topic): n + 1 for topic, n in last.items()}
+    wanted = [NewPartitions(name, count) for name, count in counts.items()]
+    for name, answer in cluster.admin.create_partitions(wanted, operation_timeout=CHANGE_TIMEOUT_S).items():
+        cluster.confirm(f"raise topic {name} to {counts[name]} partitions", answer)
+    cluster.await_change("topics", lambda: counts.items() <= cluster.partitions()[0].items())
+    bounds_of(kafka, [(topic, n) for topic in last for n in range(last[topic] + 1)], CHANGE_TIMEOUT_S)
 
 
 def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[str]:

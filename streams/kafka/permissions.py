@@ -80,8 +80,10 @@ class Right(NamedTuple):
 def rights_of(role: Role) -> list[Right]:
     """Return the rights that a role needs, with names without the namespace."""
     measured = [topic.name for topic in TOPICS if role == "alerts" and role not in topic.read_by]  # for the lake's lag
+    checked = dict.fromkeys([*measured, *read_by(role), *written_by(role)] if role != "external" else [])
     return [
         *(Right(TOPIC, name, AclOperation.DESCRIBE) for name in measured),
+        *(Right(TOPIC, name, AclOperation.DESCRIBE_CONFIGS) for name in checked),
         *map(Right.to_read, read_by(role)),
         *map(Right.to_write, written_by(role)),
         *(Right(GROUP, name, AclOperation.READ) for name in GROUPS.get(role, ())),

@@ -22,7 +22,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import entries_of, heads_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.tokens import new_client
-from quorum.streams.kafka.wire import FOLLOWED, Place, Position
+from quorum.streams.kafka.wire import FOLLOWED, Place, Position, is_filler
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
@@ -106,7 +106,7 @@ class Reader:
         self.client.subscribe([*map(self._kafka.name, topics)], **callbacks)
 
     def poll(self, wait_s: float, limit: int = MAX_RECORDS) -> list[Message]:
-        """Return the next records as soon as there is one, or none after `wait_s`. Raises as `gather` does."""
+        """Return the next records as soon as there is one, or none after `wait_s` or a filler. Raises as `gather`."""
         self._check_topics()
         first = self.client.poll(wait_s)
         return (
@@ -196,7 +196,8 @@ class Reader:
             error, offset = message.error(), cast("int", message.offset())
             place = self.topic_of(message), cast("int", message.partition())
             if error is None:
-                records.append(message)
+                if not is_filler(message.key(), message.value()):
+                    records.append(message)
                 self.offsets[place] = offset + 1
             elif error.code() == Code._PARTITION_EOF:  # noqa: SLF001 - the binding's own name for it
                 self.offsets[place] = offset
@@ -224,7 +225,7 @@ def read_back(
         while end is None or start < end:
             reader.at_end.clear()
             records = reader.poll(TIMEOUT_S, 1)  # one by one, so that nothing after `end` can fail
-            if not (records or reader.at_end):
+            if not (records or reader.at_end) and reader.offsets[place] == start:
                 bounds_of(kafka, [place])  # raises if the broker is at fault
                 raise BlockedError(blocked(kafka.name(topic), partition, start))
             start = reader.offsets[place]

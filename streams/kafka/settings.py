@@ -1,21 +1,24 @@
-"""Connection settings for Kafka: address, namespace and credentials.
+"""Settings for Kafka: address, namespace, credentials, and what the cluster allows its topics.
 
 Secrets come from the environment or AWS Secrets Manager, and no text that this module produces contains one.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 from zlib import crc32
 
 import msgspec
 
 from quorum.connectors.environment import VARIABLES
-from quorum.connectors.keys import aws_secret
+from quorum.connectors.keys import aws_secret, origin_of
 from quorum.schemas.errors import KafkaError, SecretError
-from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.topics import PARTITIONS, TOPICS, Topic
+from quorum.streams.kafka.tokens import Tokens, msk_token, oauth_token, shared_tokens
 from quorum.streams.monitoring.logs import CLIENT_LOG
 
 ENVIRONMENT = "QUORUM_KAFKA_"
@@ -23,14 +26,28 @@ SESSION_MS = 8_000
 """Milliseconds of silence after which a worker loses its partitions."""
 FETCH_WAIT_MS = 100
 """Milliseconds for which a broker holds a fetch that finds no records."""
-METADATA_MS = 10_000
+METADATA_MS = 2_000
 """Interval in ms at which clients refresh the leaders of their partitions.
 
-After a broker restarts, librdkafka may consider a partition leaderless, and by default checks again after five minutes.
-It would take as long to find a topic that exists again.
+Nothing else tells a client that a dead leader has a successor, or that a topic exists again.
+The default is five minutes.
 """
+SILENT_MS = 10_000
+"""Milliseconds after which a consumer or producer repeats an unanswered request.
+
+A frozen broker has lost its partitions by then.
+"""
+FETCH_BYTES = 8 << 20
+"""Size of a fetch, so that it arrives within `SILENT_MS` on a slow link too. A larger record still gets through."""
 MAX_MESSAGE_BYTES = 16_000_000
-"""Maximum size of a record that workers send. Snapshots are the largest."""
+"""Default and upper bound of `Kafka.max_message_bytes`."""
+MIN_MESSAGE_BYTES = 1 << 20
+"""Its lower bound, just below Kafka's default. Every event fits, and larger snapshots are split."""
+FOREVER = "forever"
+_EXPIRING = [topic.name for topic in TOPICS if topic.retention_days > 0]
+_RETENTION = re.compile(rf"(?:([a-z-]+)=)?([1-9][0-9]{{0,4}}|{FOREVER})")
+_EXTENSION = re.compile(r"(?!auth=)([A-Za-z]+)=([!-~]+)")  # RFC 7628
+_MSK_REGION = re.compile(r"\.kafka(?:-serverless)?\.([a-z0-9-]+)\.amazonaws\.com")
 
 
 class Kafka(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,9 +60,22 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
     ca_file: str = ""
     certificate_file: str = ""
     key_file: str = ""
-    sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"] = "SCRAM-SHA-512"
+    sasl_mechanism: Literal["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", "AWS_MSK_IAM"] = "SCRAM-SHA-512"
     username: str = ""
+    """With OAUTHBEARER, the client's id. `password` is then its secret."""
     password: str = ""
+    oauth_url: str = ""
+    oauth_scope: str = ""
+    oauth_extensions: str = ""
+    """SASL extensions, as in `logicalCluster=lkc-1,identityPoolId=pool-1`."""
+    aws_region: str = ""
+    """For AWS_MSK_IAM; by default the region in the brokers' names."""
+    replicas: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
+    """Brokers that store each record. 0 means three, or one if the cluster consists of a single broker."""
+    retention_days: str = ""
+    """For topics whose records expire, as in `14,ticks=3,news=forever`. A value without a name is for all others."""
+    max_message_bytes: Annotated[int, msgspec.Meta(ge=MIN_MESSAGE_BYTES, le=MAX_MESSAGE_BYTES)] = MAX_MESSAGE_BYTES
+    """Maximum size of a record that workers send. Snapshots are the largest."""
 
     def __rich_repr__(self) -> list[tuple[str, str]]:
         """Return the fields to show, without secrets."""
@@ -64,12 +94,47 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         """Return the name of a topic, group or transaction in this namespace."""
         return f"{self.namespace}{name}"
 
+    def days_kept(self, topic: Topic) -> int:
+        """Return a topic's retention in days, or -1 for ever. Raises KafkaError if `retention_days` is invalid."""
+        chosen = _retention(self.retention_days) if topic.name in _EXPIRING else {}
+        return chosen.get(topic.name, chosen.get("", topic.retention_days))
+
+    def extensions(self) -> dict[str, str]:
+        """Return the SASL extensions that go with a token. Raises KafkaError if they are invalid."""
+        return _pairs("OAUTH_EXTENSIONS", self.oauth_extensions, _EXTENSION, "logicalCluster=lkc-1,identityPoolId=p-1")
+
+    def tokens(self) -> Tokens | None:
+        """Return the tokens to log in with, if the mechanism has any. Raises KafkaError if it lacks a setting."""
+        if self.sasl_mechanism not in ("OAUTHBEARER", "AWS_MSK_IAM"):
+            return None
+        if not self.security.startswith("sasl"):
+            raise KafkaError(f"{self.sasl_mechanism} needs {ENVIRONMENT}SECURITY=sasl_ssl")
+        if self.sasl_mechanism == "AWS_MSK_IAM":
+            if not (region := self.aws_region or next(iter(_MSK_REGION.findall(self.bootstrap)), "")):
+                raise KafkaError(f"the brokers' names show no AWS region; set {ENVIRONMENT}AWS_REGION")
+            return shared_tokens(msk_token, region)
+        if not (self.oauth_url and self.username and self.password):
+            raise KafkaError(f"OAUTHBEARER needs {ENVIRONMENT}OAUTH_URL, _USERNAME (the client's id) and _PASSWORD")
+        try:
+            is_private = origin_of(self.oauth_url).is_private
+        except SecretError as error:
+            raise KafkaError(f"{ENVIRONMENT}OAUTH_URL: {error}") from None
+        if not is_private:
+            raise KafkaError(f"{ENVIRONMENT}OAUTH_URL must begin with https://, because it receives the secret")
+        return shared_tokens(oauth_token, self.oauth_url, self.username, self.password, self.oauth_scope)
+
+    def _token_for_client(self, tokens: Tokens, _options: str) -> tuple[str, float, str, dict[str, str]]:
+        token = tokens.current()
+        return token.value, token.expires_at, self.username, self.extensions()
+
     def client(self, **settings: Any) -> dict[str, Any]:  # noqa: ANN401 - librdkafka's own values
-        """Return the settings of a librdkafka client."""
+        """Return the settings of a librdkafka client, for `new_client`."""
         config: dict[str, Any] = {
             "bootstrap.servers": self.bootstrap,
             "security.protocol": self.security,
             "topic.metadata.refresh.interval.ms": METADATA_MS,
+            "metadata.max.age.ms": 30_000,  # it would otherwise shrink with the interval
+            "reconnect.backoff.max.ms": 1_000,
         }
         files = {
             "ssl.ca.location": self.ca_file,
@@ -77,7 +142,9 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             "ssl.key.location": self.key_file,
         }
         config |= {name: path for name, path in files.items() if path}
-        if self.security.startswith("sasl"):
+        if tokens := self.tokens():
+            config |= {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": partial(self._token_for_client, tokens)}
+        elif self.security.startswith("sasl"):
             config |= {
                 "sasl.mechanism": self.sasl_mechanism,
                 "sasl.username": self.username,
@@ -93,6 +160,8 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             isolation_level="read_committed",
             auto_offset_reset="error",
             fetch_wait_max_ms=FETCH_WAIT_MS,
+            fetch_max_bytes=FETCH_BYTES,
+            socket_timeout_ms=SILENT_MS,
             fetch_queue_backoff_ms=5,
             queued_max_messages_kbytes=65_536,
             logger=CLIENT_LOG,
@@ -109,7 +178,7 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             group,
             session_timeout_ms=SESSION_MS,
             heartbeat_interval_ms=SESSION_MS // 4,
-            metadata_max_age_ms=900_000,  # the default, which would otherwise shrink with the interval
+            metadata_max_age_ms=900_000,  # librdkafka's default
             partition_assignment_strategy="cooperative-sticky",
             **({"group_instance_id": f"{self.name(group)}-{worker}"} if worker else {}),
         ) | {"auto.offset.reset": reset}
@@ -123,7 +192,8 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
         return self.client(
             enable_idempotence=True,
             linger_ms=0,
-            message_max_bytes=MAX_MESSAGE_BYTES,
+            socket_timeout_ms=SILENT_MS,
+            message_max_bytes=self.max_message_bytes,
             logger=CLIENT_LOG,
             **settings,
         )
@@ -154,9 +224,32 @@ def kafka_from(environment: Mapping[str, str] = VARIABLES) -> Kafka:
         if values.get(name) and not Path(values[name]).is_file():
             raise KafkaError(f"{ENVIRONMENT}{name.upper()}: no file at {values[name]}")
     try:
-        return msgspec.convert(values, Kafka)
+        kafka = msgspec.convert(values, Kafka, strict=False)
     except msgspec.ValidationError as error:
         raise KafkaError(f"invalid {ENVIRONMENT}* setting in the environment: {error}") from None
+    _retention(kafka.retention_days)
+    if kafka.tokens():
+        kafka.extensions()
+    elif kafka.oauth_url:
+        raise KafkaError(f"{ENVIRONMENT}OAUTH_URL needs {ENVIRONMENT}SASL_MECHANISM=OAUTHBEARER")
+    return kafka
+
+
+def _pairs(setting: str, text: str, pattern: re.Pattern[str], example: str) -> dict[str, str]:
+    """Read a list of `NAME=VALUE`. Raises KafkaError unless each item fits the pattern."""
+    items = [pattern.fullmatch(each.strip()) for each in text.split(",") if text]
+    if not all(items):
+        raise KafkaError(f"{ENVIRONMENT}{setting} is not a list such as {example}")
+    return {each[1] or "": each[2] for each in items if each}
+
+
+def _retention(text: str) -> dict[str, int]:
+    chosen = _pairs("RETENTION_DAYS", text, _RETENTION, f"14,ticks=3,news={FOREVER}")
+    if others := [name for name in chosen if name and name not in _EXPIRING]:
+        raise KafkaError(
+            f"{ENVIRONMENT}RETENTION_DAYS names {others[0]}, but records may expire only in {', '.join(_EXPIRING)}"
+        )
+    return {name: -1 if days == FOREVER else int(days) for name, days in chosen.items()}
 
 
 class _Login(msgspec.Struct):

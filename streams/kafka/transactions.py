@@ -13,6 +13,7 @@ from confluent_kafka.admin import AclOperation
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.permissions import TRANSACTION, Right, denied
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.tokens import new_client
 
 TIMEOUT_S = 30.0
 TRANSACTION_MS = 20_000
@@ -25,7 +26,9 @@ def open_transactions(kafka: Kafka, name: str, **settings: Any) -> Producer:  # 
     Raises KafkaError if this user may not use the id, and KafkaException if the cluster fails.
     """
     id = kafka.name(name)
-    producer = Producer(kafka.producer(transactional_id=id, transaction_timeout_ms=TRANSACTION_MS, **settings))
+    producer = new_client(
+        Producer, kafka.producer(transactional_id=id, transaction_timeout_ms=TRANSACTION_MS, **settings)
+    )
     try:
         producer.init_transactions(TIMEOUT_S)
     except KafkaException as error:

@@ -1,15 +1,16 @@
 """Writes records to a partition, each at its own offset.
 
-Kafka assigns the offsets, so each one without a record must be taken by something that consumers skip: the marker of a
-transaction, or a filler record of an aborted one.
+Kafka assigns the offsets, so each one without a record must be taken by a filler. In Quorum's own topics, fillers are
+ordinary records that its readers skip, and travel in the same batches as the others. Programs that we do not know read
+the remaining topics. There, fillers belong to an aborted transaction, which hides them but costs two requests a gap.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from itertools import pairwise
+from itertools import pairwise, repeat
 from typing import Any, NamedTuple
 
 from confluent_kafka import KafkaError as ClientError
@@ -17,24 +18,23 @@ from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, STRATEGY_STATES
+from quorum.schemas.topics import CALLS, JOURNAL, TOPICS
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.tokens import new_client
+from quorum.streams.kafka.wire import FILLER
 
 TIMEOUT_S = 60.0
 POLL_S = 0.001
-INTERNAL = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
-"""Topics that only workers read. They are compressed, as by their usual writers, and their gaps share transactions."""
+INTERNAL = frozenset({JOURNAL, CALLS, *(topic.name for topic in TOPICS if topic.compacted)})
+"""Topics whose fillers are ordinary records. Any reader of a compacted topic expects records without a value."""
 SHARED_GAPS = 200
-"""Maximum number of gaps in an internal topic that one aborted transaction fills, well within its timeout of 60 s.
-
-A filler takes one request, and a transaction of its own five and a pause. Other topics get no filler where they had a
-marker, because a consumer that reads uncommitted records would see it.
-"""
+"""Maximum number of gaps that one aborted transaction fills, well within its timeout of 60 s."""
+MIN_GAP = 2
+"""Offsets that a hidden gap without a record before it takes: a filler, and the marker that aborts it."""
 MAX_FILLERS = 50_000
 """Number of offsets at which an aborted transaction ends. A longer gap takes several."""
-FILLER_KEY = b"hole"
-"""Key of filler records: compacted topics reject records without a key."""
+_FILLER = KafkaRecord(0, 0, 0, FILLER, b"", None)
 
 
 class Run(NamedTuple):
@@ -81,6 +81,8 @@ class Writer:
         self._plain = self._producer(queue_buffering_max_messages=1_000_000)
         self._ends = Reader(kafka, group="restore", isolation_level="read_uncommitted")
         self._errors: list[ClientError] = []
+        self._last_ms = 1
+        """Timestamp for fillers. With the present time, every search by time would end at the first of them."""
         self.at = at
         """The next offset."""
         self.trimmed = 0
@@ -94,7 +96,13 @@ class Writer:
         """
         self._await_end()
         self._plain.list_topics(self._name, TIMEOUT_S)  # otherwise a new producer waits 500 ms to ask for its id
-        for group in transactions(runs(records, self.at, end), SHARED_GAPS if self._topic in INTERNAL else 1):
+        if self._topic in INTERNAL:
+            self._send(self._plain, self._padded(records, end))
+            self.at = end
+            self._await_end()
+            yield end
+            return
+        for group in transactions(runs(records, self.at, end), SHARED_GAPS):
             missing = sum(run.missing for run in group)
             if missing == 0:
                 self._send(self._plain, group[0].records)
@@ -109,6 +117,11 @@ class Writer:
     def close(self) -> None:
         """Close the connection."""
         self._ends.close()
+
+    def _padded(self, records: Sequence[KafkaRecord], end: int) -> Iterator[KafkaRecord]:
+        for run in runs(records, self.at, end):
+            yield from run.records
+            yield from repeat(_FILLER, run.missing)
 
     def _mark(self, records: Sequence[KafkaRecord]) -> None:
         """Write records and a transaction marker; at the partition's start, a record that is deleted later."""
@@ -135,13 +148,14 @@ class Writer:
         self._transactional.abort_transaction(TIMEOUT_S)
 
     def _send_fillers(self, producer: Producer, count: int) -> None:
-        self._send(producer, [KafkaRecord(0, 0, 0, FILLER_KEY, b"", None)] * count)
+        self._send(producer, repeat(_FILLER, count))
 
-    def _send(self, producer: Producer, records: Sequence[KafkaRecord]) -> None:
+    def _send(self, producer: Producer, records: Iterable[KafkaRecord]) -> None:
         """Write records and wait until the broker has them, so that another producer's come after them."""
         produce, name, partition = producer.produce, self._name, self._partition
         for record in records:
-            headers, at_ms = unpacked(record.headers), max(0, record.timestamp_ms)
+            at_ms = self._last_ms = self._last_ms if record is _FILLER else max(0, record.timestamp_ms)
+            headers = unpacked(record.headers)
             while True:
                 try:
                     produce(name, record.value, record.key, partition, timestamp=at_ms, headers=headers)
@@ -164,7 +178,7 @@ class Writer:
     def _producer(self, **settings: Any) -> Producer:  # noqa: ANN401 - librdkafka's own values
         own = {"delivery.report.only.error": True, "on_delivery": self._on_delivery, "linger.ms": 20}
         compression = "lz4" if self._topic == JOURNAL else "none"
-        return Producer(self._kafka.producer(compression_type=compression, **settings) | own)
+        return new_client(Producer, self._kafka.producer(compression_type=compression, **settings) | own)
 
     def _on_delivery(self, error: ClientError | None, _message: Message) -> None:
         if error is not None:

@@ -41,6 +41,7 @@ from quorum.streams.kafka.publisher import ANY_PARTITION, produce
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.tokens import new_client
 from quorum.streams.kafka.wire import places_of
 from quorum.streams.paper.account import PaperBook, snapshot_key
 from quorum.streams.paper.executor import PaperExecutor
@@ -119,7 +120,7 @@ class RehearsalSequencer(Part):
         self._name, self._on_progress = book.name, on_progress
         self._places = places_of(topic.name for topic in INPUTS)
         self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
-        self._publisher = Producer(kafka.producer() | {"linger.ms": 5})
+        self._publisher = new_client(Producer, kafka.producer() | {"linger.ms": 5})
         self._archive = self._in_order(source)
         self._prices_end = NEVER
         """Time of the archive's last price, once that has been read."""

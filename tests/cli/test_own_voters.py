@@ -128,6 +128,8 @@ def test_commands_that_run_a_book_allow_its_files_without_keys(command: str, mon
     for name in (
         "cli.live_connection.cluster",
         "streams.kafka.admin.create_topics",
+        "streams.kafka.topic_check.refuse_first_start",
+        "streams.kafka_log.KafkaLog.admit",
         "streams.monitoring.logs.configure",
     ):
         monkeypatch.setattr(f"quorum.{name}", Mock())

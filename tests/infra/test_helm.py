@@ -57,6 +57,14 @@ def test_every_container_starts_with_settings_that_quorum_accepts(security: str,
     assert roles == worker_roles()
 
 
+def test_the_clusters_rules_and_iam_reach_every_pod(tool: Tool) -> None:
+    values = 'kafka.saslMechanism="AWS_MSK_IAM",kafka.awsRegion="eu-west-1",kafka.maxMessageBytes=8388608'
+    for spec in pods(tool(*TEMPLATE, "--set-json", values)).values():
+        (container,) = spec["template"]["spec"]["containers"]
+        kafka = kafka_of({each["name"]: each.get("value", "x") for each in container["env"]})
+        assert (kafka.aws_region, kafka.max_message_bytes, kafka.password) == ("eu-west-1", 8 << 20, "")
+
+
 def test_only_its_own_pod_gets_a_key(tool: Tool) -> None:
     rendered = pods(tool(*TEMPLATE))
     for secret, owner in {"binance-keys": "real-real-binance", "model-keys": "gateway"}.items():

@@ -22,7 +22,7 @@ from deploy.kafka.broker import Broker, free_port, wait_for_answer, what_is_miss
 from deploy.kafka.three_brokers import ThreeBrokers
 from quorum.schemas.errors import KafkaError
 from quorum.streams.kafka.admin import create_topics, delete_topics
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import FOREVER, Kafka
 from tests.integration.containers import IMAGE, ContainerBroker
 from tests.kafka import SHARED, shared_broker, storage
 
@@ -53,7 +53,7 @@ def broker() -> Iterator[Kafka]:
 def kafka(broker: Kafka) -> Iterator[Kafka]:
     """Settings of the session's broker, with a namespace of the test's own in which all topics exist."""
     kafka = structs.replace(broker, namespace=f"test-{secrets.token_hex(4)}.")
-    create_topics(kafka)
+    create_topics(structs.replace(kafka, retention_days=FOREVER))  # some tests date their records years back
     yield kafka
     delete_topics(kafka)
 

@@ -99,7 +99,7 @@ def sample_events(book: Book, market_events: int) -> Iterator[Event]:
 
 def settings_of(kafka: Kafka) -> dict[str, str]:
     """Return the environment variables for a Kafka connection."""
-    return {f"{ENVIRONMENT}{name.upper()}": value for name, value in msgspec.structs.asdict(kafka).items()}
+    return {f"{ENVIRONMENT}{name.upper()}": str(value) for name, value in msgspec.structs.asdict(kafka).items()}
 
 
 class Session:

@@ -50,6 +50,7 @@ from quorum.streams.kafka.permissions import (
 )
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.topic_check import check_topics
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.monitoring.health import Health
@@ -67,7 +68,7 @@ PASSWORD = "hunter2-Zq9"
 ALL, READ, WRITE = AclOperation.ALL, AclOperation.READ, AclOperation.WRITE
 ROUTES = {
     "channels": {"a": {"kind": "webhook", "url_env": "QUORUM_ALERT_URL"}},
-    "routes": [{"to": ["a"], "kinds": ["other"]}],
+    "routes": [{"to": ["a"], "kinds": ["other", "fill"]}],
 }
 WORKERS = ("sequencer", "desk", "strategy", "gateway", "executor", "archiver", "alerts", "bars", "sentiment", "feed")
 SOURCES: tuple[Role, ...] = ("prices", "texts")
@@ -202,7 +203,10 @@ def test_workers_wait_for_their_permissions_and_then_trade(
         session.wait_for("a bar is made of trades", lambda: "ETH/USD@x" in topic_text(session.kafka, "bars"))
         paused = quorum("control", "pause", "alpha", "--wait", str(PATIENCE_S))
         assert paused.code == 0, paused.err
-        session.wait_for("the pause is reported", lambda: bool(http.received))
+        session.wait_for(
+            "the pause and a fill are reported",
+            lambda: {each["kind"] for each in http.bodies("/")} == {"other", "fill"},
+        )
         session.wait_for(
             "the fills are in the lake", lambda: any((tmp_path / "lake").rglob("paper-fills/**/*.parquet"))
         )
@@ -391,3 +395,27 @@ def test_the_password_rotation_logs_in_like_a_client(guarded: Broker, monkeypatc
     assert rotate.accepts(guarded.login, "desk", PASSWORD)
     assert not rotate.accepts(guarded.login, "desk", "wrong")
     assert not rotate.accepts(guarded.login, "nobody", PASSWORD)
+
+
+@pytest.mark.nightly
+def test_a_worker_that_may_not_read_settings_or_create_topics_says_so(
+    administrator: Kafka, guarded: Broker, applied: None
+) -> None:
+    desk = login(guarded, "desk")
+    assert (create_topics(desk), check_topics(desk).lines()) == ([], [])
+    right = Right(TOPIC, "orders", AclOperation.DESCRIBE_CONFIGS)
+    change(administrator, Differences([], [rule_of(administrator, right, "desk")], []))
+    assert missing_rights(desk, ["desk"]) == []
+    assert "unnoticed: user 'desk' lacks DescribeConfigs on topic orders; run" in check_topics(desk).unchecked
+
+    elsewhere = replace(desk, namespace="new.")
+    change(administrator, Differences([rule_of(elsewhere, Right.to_write("orders"), "desk")], [], []))
+    with pytest.raises(KafkaError, match=r"lacks Create on topic new.orders; .* `quorum ops acl --print-topics`"):
+        create_topics(elsewhere)
+
+
+@pytest.mark.nightly
+def test_the_alerts_user_can_read_all_that_a_daily_summary_needs(guarded: Broker, applied: None) -> None:
+    event_log = KafkaLog(login(guarded, "alerts"))
+    with event_log.watcher():
+        assert event_log.hazards() == []

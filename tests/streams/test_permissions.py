@@ -64,7 +64,10 @@ def rules_in(command: str) -> list[AclBinding]:
     options_given = dict(options)
     kinds = {"topic": TOPIC, "group": GROUP, "transactional-id": TRANSACTION}
     pattern = ResourcePatternType[options_given.get("resource-pattern-type", "literal").upper()]
-    user, may = options_given["allow-principal"], AclOperation[options_given["operation"].upper()]
+    user, may = (
+        options_given["allow-principal"],
+        AclOperation[options_given["operation"].replace("Configs", "_Configs").upper()],
+    )
     return [
         AclBinding(kinds[kind], name, pattern, user, "*", may, AclPermissionType.ALLOW)
         for kind, name in options

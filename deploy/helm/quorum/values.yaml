@@ -9,7 +9,17 @@ kafka:
   # plaintext, ssl, sasl_plaintext or sasl_ssl. Each role logs in with the Secret RELEASE-kafka-ROLE, which has the keys
   # username and password for SASL, or tls.crt and tls.key for ssl.
   security: sasl_ssl
+  # With OAUTHBEARER, username and password are the client's id and secret. AWS_MSK_IAM needs no Secret, but an IAM role
+  # for each service account.
   saslMechanism: SCRAM-SHA-512
+  # docs/own-cluster.md explains these. Empty or 0: the default.
+  oauthUrl: ""
+  oauthScope: ""
+  oauthExtensions: ""
+  awsRegion: ""
+  replicas: 0
+  retentionDays: ""
+  maxMessageBytes: 0
   # Secret whose ca.crt signed the brokers' certificates. Empty: the system's CAs.
   caSecret: ""
   namespace: ""
@@ -39,6 +49,9 @@ roles:
   alerts: {replicas: 0} # needs alerts.yaml in `files`
   bars: {replicas: 0}
   sentiment: {replicas: 0}
+
+# Annotations of the service account of the pod that runs commands, such as its IAM role for AWS_MSK_IAM.
+operatorServiceAccount: {}
 
 # Feeds of feeds.yaml, each with its Kafka user: `binance: {user: prices}`, `posts: {user: texts, envSecret: x-token}`.
 feeds: {}

@@ -79,6 +79,10 @@ def live(
     QUORUM_KAFKA_KEY_FILE, QUORUM_KAFKA_SASL_MECHANISM, QUORUM_KAFKA_USERNAME and QUORUM_KAFKA_PASSWORD or
     QUORUM_KAFKA_PASSWORD_SECRET. QUORUM_KAFKA_NAMESPACE prefixes all topics. See docs/security.md.
 
+    For tokens, set QUORUM_KAFKA_OAUTH_URL, QUORUM_KAFKA_OAUTH_SCOPE and QUORUM_KAFKA_OAUTH_EXTENSIONS, or
+    QUORUM_KAFKA_AWS_REGION. Topics follow QUORUM_KAFKA_REPLICAS, QUORUM_KAFKA_RETENTION_DAYS and
+    QUORUM_KAFKA_MAX_MESSAGE_BYTES. See docs/own-cluster.md.
+
     Example: quorum live examples/btc.yaml --port 9100
 
     Example: quorum live btc.yaml --warm-up s3://bucket/lake

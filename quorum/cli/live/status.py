@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from contextlib import ExitStack, suppress
+from functools import lru_cache
 from typing import Annotated
 
 import typer
 
 from quorum.cli.live_connection import watched_logs
-from quorum.cli.printing import print_json
+from quorum.cli.printing import print_json, say
 from quorum.schemas.errors import KafkaError
 
 
@@ -27,12 +28,14 @@ def status(
     (your own executor). Equity is at the latest prices. Today's PnL starts at midnight UTC.
 
     Reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, and otherwise the books of `quorum paper`
-    and of a local broker that has Quorum's topics. Changes nothing.
+    and of a local broker that has Quorum's topics. Warns of topic settings that can lose records. Changes nothing.
     Updates until Ctrl-C on a terminal; otherwise prints once.
 
     Example: quorum status --json
     """
+    from rich.console import Group
     from rich.live import Live
+    from rich.text import Text
 
     from quorum.cli.live.status_table import table_of
     from quorum.display.console import Console
@@ -41,17 +44,27 @@ def status(
 
     console = Console()
     with ExitStack() as stack:
-        watchers = [each.watcher() for each in watched_logs()]
+        logs = watched_logs()
+        watchers = [each.watcher() for each in logs]
         missing = "".join(watcher.skip_missing_topics() for watcher in watchers)
         watchers = list(map(stack.enter_context, watchers))
+
+        @lru_cache(1)
+        def hazards(_minute: float = 0) -> list[str]:
+            return [line for each in logs for line in each.hazards()]
+
         if as_json:
-            print_json(document(joined(watchers), time.time_ns(), retired=retired))
+            print_json(document(joined(watchers), time.time_ns(), retired=retired) | {"hazards": hazards()})
         elif once or missing or not console.is_terminal:
             console.print(table_of(joined(watchers), time.time_ns(), retired=retired))
+            for line in hazards():
+                say(f"warning: {line}")
         else:
             with suppress(KeyboardInterrupt), Live(console=console, auto_refresh=False, screen=True) as live:
                 while True:
-                    live.update(table_of(joined(watchers), time.time_ns(), retired=retired), refresh=True)
+                    table = table_of(joined(watchers), time.time_ns(), retired=retired)
+                    warnings = (Text(f"warning: {line}", "red") for line in hazards(time.monotonic() // 60))
+                    live.update(Group(table, *warnings), refresh=True)
                     for watcher in watchers:
                         watcher.follow(every / len(watchers))
     if missing:

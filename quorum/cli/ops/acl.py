@@ -8,7 +8,7 @@ import typer
 
 from quorum.cli.live_connection import cluster
 from quorum.cli.options import refuse_options
-from quorum.cli.printing import confirm, fail, say
+from quorum.cli.printing import confirm, fail, print_json, say
 
 USER = typer.Option(
     "--user",
@@ -24,22 +24,38 @@ def acl(
     yes: Annotated[bool, typer.Option("--yes", help="With --apply: don't ask.")] = False,
     as_commands: Annotated[bool, typer.Option("--print", help="Print all ACLs as kafka-acls.sh commands.")] = False,
     table: Annotated[bool, typer.Option("--table", help="Print them as a table of roles.")] = False,
+    print_topics: Annotated[
+        bool, typer.Option("--print-topics", help="Print all topics as kafka-topics.sh commands.")
+    ] = False,
+    as_json: Annotated[bool, typer.Option("--json", help="With --print-topics: print JSON instead.")] = False,
 ) -> None:
     """Check or set the Kafka rights of each role.
 
     Shows the topics and ACLs that are missing (+) and the ACLs that are surplus (-). Run --apply as the cluster's
     administrator; it never touches an ACL that reaches beyond Quorum's own topics, groups and transactional IDs.
-    --print and --table need no connection, and are for clusters that are managed elsewhere.
+    --print, --table and --print-topics need no connection, and are for clusters that are managed elsewhere
+    (docs/own-cluster.md).
 
     Exit codes: 0 no differences, or applied; 1 differences; 3 the cluster does not reveal its ACLs.
 
     Example: quorum ops acl --apply --user executor=svc-exec
     """
+    from msgspec import to_builtins
+
     from quorum.streams.kafka.acl import change, command_lines, compare, difference_lines, rules, table_lines, users_of
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.cluster import Cluster
+    from quorum.streams.kafka.topic_rules import all_planned, creation_commands
 
     users, kafka = users_of(user or []), cluster()
+    if print_topics:
+        refuse_options(ctx, "--print-topics", "apply", "yes", "user", "table", "as_commands")
+        if as_json:
+            print_json({"topics": to_builtins(all_planned(kafka))})
+        else:
+            say(*creation_commands(all_planned(kafka)))
+        return
+    refuse_options(ctx, "a call without --print-topics", "as_json")
     if table or as_commands:
         refuse_options(ctx, "--table" if table else "--print", "apply", "yes", *(["user"] if table else []))
         say(*(table_lines() if table else command_lines(rules(kafka, users))))

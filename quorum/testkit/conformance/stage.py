@@ -31,6 +31,7 @@ from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.publisher import CONFIRM_S
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.tokens import new_client
 from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.ops.changes import change_request
 from quorum.streams.raw_records import Record
@@ -106,8 +107,8 @@ class KafkaStage(Stage):
         _check_fresh(kafka)
         super().__init__(book)
         self._kafka, self._partition = kafka, partition_of(book.name)
-        self._producer = Producer(kafka.producer())
-        self._consumer = Consumer(kafka.consumer("conformance"))
+        self._producer = new_client(Producer, kafka.producer())
+        self._consumer = new_client(Consumer, kafka.consumer("conformance"))
         self._topics = {kafka.name(topic): topic for topic in FILL_TOPICS}
         request = self._journal(change_request(self._book, "conformance"))
         for answer in RunningBook(self._book.name).process(request):

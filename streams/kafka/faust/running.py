@@ -15,6 +15,8 @@ from typing import Any
 
 import aiokafka
 import faust
+from aiokafka.abc import AbstractTokenProvider
+from aiokafka.errors import KafkaConnectionError
 from confluent_kafka import KafkaException
 from faust.transport.drivers.aiokafka import AIOKafkaConsumerThread, Consumer, Transport
 from faust.types import TP
@@ -24,7 +26,8 @@ from mode import CrashingSupervisor
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.faust import header_decoding
-from quorum.streams.kafka.settings import FETCH_WAIT_MS, Kafka
+from quorum.streams.kafka.settings import FETCH_WAIT_MS, METADATA_MS, Kafka
+from quorum.streams.kafka.tokens import Tokens
 from quorum.streams.shutdown import end_process
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped
 
@@ -34,6 +37,8 @@ FINISH_S = 8.0
 """Seconds for an application to finish its record. After `close`, it has as long again to end."""
 SESSION_S = 10.0
 """Seconds of silence after which a worker loses its partitions."""
+REQUEST_S = SESSION_S + 2
+"""Seconds after which a frozen broker is given up; by default 90. A request to join the group may take a session."""
 POLL_S = 0.1
 
 
@@ -125,6 +130,8 @@ def make_app(
         consumer_group_instance_id=f"{kafka.name(group)}-{worker}" if worker else None,
         broker_session_timeout=SESSION_S,
         broker_heartbeat_interval=SESSION_S / 5,
+        broker_request_timeout=REQUEST_S,
+        consumer_metadata_max_age_ms=METADATA_MS,
         stream_wait_empty=False,
         web_enabled=False,
         agent_supervisor=CrashingSupervisor,
@@ -191,6 +198,22 @@ class FaustPart(Part):
             end_process("a Faust application hangs, so this process exits; its supervisor has to restart it")
 
 
+class _TokenProvider(AbstractTokenProvider):  # type: ignore[misc] # aiokafka has no types
+    """Gives aiokafka a token for each connection. When a broker ends an expired session, it connects again."""
+
+    def __init__(self, tokens: Tokens, extensions: dict[str, str]) -> None:
+        self._tokens, self._extensions = tokens, extensions
+
+    async def token(self) -> str:
+        try:
+            return (await asyncio.to_thread(self._tokens.current)).value
+        except KafkaError as error:
+            raise KafkaConnectionError(str(error)) from None  # which aiokafka retries
+
+    def extensions(self) -> dict[str, str]:
+        return self._extensions
+
+
 def _credentials(kafka: Kafka) -> faust.auth.Credentials | None:
     """Return the cluster's credentials in Faust's form. Raises OSError if a file is missing."""
     context = None
@@ -198,6 +221,8 @@ def _credentials(kafka: Kafka) -> faust.auth.Credentials | None:
         context = ssl.create_default_context(cafile=kafka.ca_file or None)
         if kafka.certificate_file:
             context.load_cert_chain(kafka.certificate_file, kafka.key_file or None)
+    if tokens := kafka.tokens():
+        return faust.auth.OAuthCredentials(oauth_cb=_TokenProvider(tokens, kafka.extensions()), ssl_context=context)
     if kafka.security.startswith("sasl"):
         return faust.SASLCredentials(
             username=kafka.username, password=kafka.password, mechanism=kafka.sasl_mechanism, ssl_context=context

@@ -4,7 +4,7 @@
 {{- range $name, $_ := .Values.files }}
   {{- if hasSuffix ".py" $name }}{{ $code = append $code $name }}{{ end }}
 {{- end }}
-{{- $all := dict "operator" (dict "user" "operator" "replicas" 1 "trusts" true) }}
+{{- $all := dict "operator" (dict "user" "operator" "replicas" 1 "trusts" true "serviceAccount" .Values.operatorServiceAccount) }}
 {{- range $role, $values := .Values.roles }}
   {{- $worker := dict "args" (list $role) }}
   {{- if has $role (list "sequencer" "strategy" "gateway") }}
@@ -69,6 +69,11 @@ volumeMounts:
 - {name: QUORUM_KAFKA_BOOTSTRAP, value: {{ quote .kafka.bootstrap }}}
 - {name: QUORUM_KAFKA_NAMESPACE, value: {{ quote .kafka.namespace }}}
 - {name: QUORUM_KAFKA_SECURITY, value: {{ .kafka.security }}}
+{{- range $name, $value := pick .kafka "oauthUrl" "oauthScope" "oauthExtensions" "awsRegion" "replicas" "retentionDays" "maxMessageBytes" }}
+{{- if $value }}
+- {name: QUORUM_KAFKA_{{ snakecase $name | upper }}, value: {{ kindIs "string" $value | ternary $value (int $value) | quote }}}
+{{- end }}
+{{- end }}
 {{- if .kafka.caSecret }}
 - {name: QUORUM_KAFKA_CA_FILE, value: /kafka/ca/ca.crt}
 {{- end }}
@@ -77,7 +82,9 @@ volumeMounts:
 - {name: QUORUM_KAFKA_KEY_FILE, value: /kafka/client/tls.key}
 {{- else if hasPrefix "sasl" .kafka.security }}
 - {name: QUORUM_KAFKA_SASL_MECHANISM, value: {{ .kafka.saslMechanism }}}
+{{- if ne .kafka.saslMechanism "AWS_MSK_IAM" }}
 - {name: QUORUM_KAFKA_USERNAME, valueFrom: {secretKeyRef: {name: {{ .login }}, key: username}}}
 - {name: QUORUM_KAFKA_PASSWORD, valueFrom: {secretKeyRef: {name: {{ .login }}, key: password}}}
+{{- end }}
 {{- end }}
 {{- end }}

@@ -1,0 +1,169 @@
+"""Tokens for SASL/OAUTHBEARER: from an OAuth 2 server through Authlib, or for Amazon MSK through AWS's signer.
+
+All clients of a process share one token. Workers open short-lived clients every few seconds, and librdkafka's own OIDC
+support would ask the server for each of them. No error quotes a secret, a token or a server's free text.
+"""
+
+from __future__ import annotations
+
+import re
+import threading
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from functools import cache, partial
+from logging import getLogger
+from typing import Any, TypeVar
+
+import msgspec
+
+from quorum.connectors.extras import not_installed
+from quorum.schemas.errors import KafkaError
+
+TIMEOUT_S = 10.0
+RETRY_S = 5.0
+MIN_LIFE_S = 1.0
+"""A token that expires sooner is not used, because it may not reach the broker in time."""
+ASSUMED_LIFE_S = 60.0
+"""Life of a token whose server does not state one."""
+_BEARER = re.compile(r"[A-Za-z0-9._~+/-]+=*")  # RFC 6750
+_OAUTH_ERRORS = ("invalid_request", "invalid_client", "invalid_scope", "unauthorized_client", "unsupported_grant_type")
+C = TypeVar("C")
+log = getLogger("quorum.tokens")
+
+
+class Token(msgspec.Struct, frozen=True):
+    """A bearer token, and its expiry in seconds since 1970."""
+
+    value: str
+    expires_at: float
+
+    def __repr__(self) -> str:
+        """Return a representation without the secret."""
+        return f"Token(expires_at={self.expires_at})"
+
+
+class Tokens:
+    """Keeps a token, and renews it in the background after half of its life. Any thread may use it."""
+
+    def __init__(self, fetch: Callable[[], Token], clock: Callable[[], float] = time.time) -> None:
+        """`fetch` returns a new token, or raises KafkaError."""
+        self._fetch, self._clock, self._fetching = fetch, clock, threading.Lock()
+        self._token, self._renew_at = Token("", 0.0), 0.0
+
+    def current(self) -> Token:
+        """Return a valid token. Waits only if there is none, and raises KafkaError if none can be had."""
+        if not self._is_valid(self._token):
+            with self._fetching:
+                if not self._is_valid(self._token):
+                    self._renew()
+        elif self._clock() >= self._renew_at and self._fetching.acquire(blocking=False):
+            threading.Thread(target=self._renew_early, name="token", daemon=True).start()
+        return self._token
+
+    def _is_valid(self, token: Token) -> bool:
+        return token.expires_at - self._clock() > MIN_LIFE_S
+
+    def _renew(self) -> None:
+        token = self._fetch()
+        if not (self._is_valid(token) and _BEARER.fullmatch(token.value)):
+            raise KafkaError("the new token for Kafka is malformed or has expired; check its issuer and this clock")
+        self._token, self._renew_at = token, (self._clock() + token.expires_at) / 2
+
+    def _renew_early(self) -> None:
+        try:
+            self._renew()
+        except KafkaError as error:
+            self._renew_at = self._clock() + RETRY_S
+            left_s = round(self._token.expires_at - self._clock())
+            log.warning("the token for Kafka was not renewed", extra={"error": str(error), "expires_in_s": left_s})
+        finally:
+            self._fetching.release()
+
+
+@cache
+def shared_tokens(fetch: Callable[..., Token], *arguments: str) -> Tokens:
+    """Return this process's tokens from one source."""
+    return Tokens(partial(fetch, *arguments))
+
+
+def oauth_token(url: str, client_id: str, secret: str, scope: str) -> Token:
+    """Fetch a token with the grant `client_credentials`. Raises KafkaError."""
+    try:
+        from authlib.integrations.requests_client import OAuth2Session, OAuthError  # noqa: PLC0415 - optional
+    except ImportError:
+        raise KafkaError(not_installed("authlib", "oauth")) from None
+    asked_at = time.time()
+    try:
+        with OAuth2Session(client_id, secret, scope=scope or None) as session:
+            answer = session.fetch_token(url, grant_type="client_credentials", timeout=TIMEOUT_S, allow_redirects=False)
+        value = msgspec.convert(answer["access_token"], str)
+        return Token(value, asked_at + float(answer.get("expires_in", ASSUMED_LIFE_S)))
+    except OAuthError as error:
+        code = f" ({error.error})" if error.error in _OAUTH_ERRORS else ""
+        raise KafkaError(
+            f"{url} refuses a token for client {client_id!r}{code}; check QUORUM_KAFKA_USERNAME, _PASSWORD and"
+            " _OAUTH_SCOPE"
+        ) from None
+    except (OSError, ValueError, LookupError, TypeError, msgspec.ValidationError) as error:
+        raise KafkaError(
+            f"{url} does not answer with a token ({type(error).__name__}); check that server and QUORUM_KAFKA_OAUTH_URL"
+        ) from None
+
+
+def msk_token(region: str) -> Token:
+    """Sign a token with this process's AWS credentials. Raises KafkaError."""
+    try:
+        from aws_msk_iam_sasl_signer import MSKAuthTokenProvider  # noqa: PLC0415 - optional
+    except ImportError:
+        raise KafkaError(not_installed("aws-msk-iam-sasl-signer-python", "oauth")) from None
+    from botocore.credentials import CredentialProvider  # noqa: PLC0415
+    from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError  # noqa: PLC0415
+
+    try:
+        if (credentials := _aws_session(region).get_credentials()) is None:
+            raise NoCredentialsError
+        provider = CredentialProvider()
+        provider.load = credentials.get_frozen_credentials  # the signer's own chain would miss withheld keys
+        value, expires_ms = MSKAuthTokenProvider.generate_auth_token_from_credentials_provider(region, provider)
+    except (BotoCoreError, ClientError) as error:
+        raise KafkaError(
+            f"AWS_MSK_IAM finds no AWS credentials ({type(error).__name__}); give this process an IAM role, or set"
+            " AWS_PROFILE"
+        ) from None
+    return Token(value, expires_ms / 1000)
+
+
+@cache
+def _aws_session(region: str) -> Any:  # noqa: ANN401 - boto3 has no types
+    """Return one session, so that an assumed role keeps its session name: MSK rejects a renewal under another."""
+    from quorum.connectors.boto import new_session  # noqa: PLC0415 - optional
+
+    return new_session(region)
+
+
+def new_client(kind: Callable[[dict[str, Any]], C], config: Mapping[str, Any]) -> C:
+    """Return a producer, consumer or admin client of confluent-kafka. Raises KafkaError if it gets no token.
+
+    With tokens, the constructors end by sleeping for a whole second while another thread delivers the first one. A
+    kill switch or a takeover opens many clients in a row, so that second passes in a thread of its own.
+    """
+    if (deliver := config.get("oauth_cb")) is None:
+        return kind(dict(config))
+    deliver("")  # the client would hide the error
+    delivered: Future[None] = Future()
+
+    def deliver_and_tell(options: str) -> object:
+        token = deliver(options)
+        if not delivered.done():
+            delivered.set_result(None)
+        return token
+
+    cls: Any = kind
+    client: C = cls.__new__(cls)
+    pool = ThreadPoolExecutor(1, "kafka-login")
+    constructed = pool.submit(cls.__init__, client, {**config, "oauth_cb": deliver_and_tell})
+    pool.shutdown(wait=False)
+    for first in wait([delivered, constructed], return_when=FIRST_COMPLETED).done:
+        first.result()
+    return client

@@ -123,13 +123,17 @@ class FileLog:
             self._error = OSError(error.errno, error.strerror, str(self.root / f"{topic}.jsonl"))
             raise self._error from None
 
+    def close_files(self) -> None:
+        """Close the files as they are. Without checksums, nothing takes them for a whole log."""
+        for file in self._files.values():
+            file.close()
+
     def close(self) -> str:
         """Write the remaining lines and the checksums, and return `log_sha256`."""
         try:
             last = self._flush()
         finally:
-            for file in self._files.values():
-                file.close()
+            self.close_files()
         sums = {topic: total.hexdigest() for topic, total in self._sums.items()}
         (self.root / SUMS).write_bytes(sums_text(sums).encode())
         self._hand_over(last)

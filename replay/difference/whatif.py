@@ -31,7 +31,7 @@ from quorum.storage.replay_inputs import Replayed, WarmUp, local_places
 from quorum.storage.rundir import RunDir
 from quorum.strategies.host.loading import is_function
 
-FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"
+FROM_LIVE = "`quorum replay LAKE --book NAME --set …` backtests a session's lake with and without a change"
 
 
 class Answers(msgspec.Struct, frozen=True):

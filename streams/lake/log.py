@@ -50,6 +50,8 @@ class LakeLog(BookLog):
         """Number of files that match their manifests."""
         self.skipped: Counter[str] = Counter()
         """Number of records that no worker can have written, by topic. The live system skips them too."""
+        self.unfinished = ""
+        """Names the files after the last manifest, if nothing shows whether they are still being written."""
         self._rows = self._rows_read = 0
 
     @abstractmethod
@@ -82,8 +84,8 @@ class ClusterLake(LakeLog):
 
     is_archive = True
     left_out = (
-        "that the lake was not replaced, or cut off in all topics at once, and its files of feeds, snapshots and other"
-        " partitions, which were not read; `quorum ops lake verify --heads FILE` checks both"
+        "the lake's other files, such as those of feeds, and that nobody has replaced or shortened the whole lake;"
+        " `quorum ops lake verify --heads FILE` checks both"
     )
 
     def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
@@ -138,27 +140,30 @@ class EmbeddedLake(LakeLog):
 
     def __init__(self, store: Store, book: str, on_progress: OnProgress) -> None:
         super().__init__(store, book, on_progress)
-        stored = [each.key for each in store.list("") if each.key.endswith(".parquet")]  # before their manifests
+        stored = {each.key for each in store.list("") if each.key.endswith(".parquet")}  # before their manifests
         self._manifests = list(self._chain())
         files = {file.name: file for manifest in self._manifests for file in manifest.files}
-        unfinished = f"/{self._manifests[-1].next if self._manifests else 1:020d}"
-        for name in stored:
-            if name not in files and unfinished not in name:
+        following = f"/{self._manifests[-1].next if self._manifests else 1:020d}"
+        for name in sorted(stored - files.keys()):
+            if following not in name:
                 self._fail(f"the manifest of {name} is missing")
+            self.unfinished = f"the newest files, because {parts.MANIFESTS}{following}.json is missing or on its way"
         for done, file in enumerate(files.values(), 1):
             self._read(file)
             on_progress(CHECKING, done, len(files))
+        if self._manifests:
+            self._check_newest(self._manifests[-1])
         self.files = len(files)
         self._rows = sum(file.rows for name, file in files.items() if name.partition("/")[0] in FileLog.topics)
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for manifest in self._manifests:
-            rows: list[tuple[int, str]] = []
+            rows: list[tuple[int, bytes]] = []
             for file in manifest.files:
                 if file.name.startswith(f"{topic}/"):
                     table = read_file(self._store, file.name, self._read(file), ("offset", "event"))
                     rows += zip(*map(values_of, table.columns), strict=True)
-            yield from self._decoded(topic, book, (line.encode() for _, line in sorted(rows)))
+            yield from self._decoded(topic, book, (line for _, line in sorted(rows)))
             self._advance(len(rows))
 
     def journal(self, book: str) -> Iterator[list[Event]]:
@@ -177,12 +182,19 @@ class EmbeddedLake(LakeLog):
                 self._fail(error)
             if key != (expected := f"{parts.MANIFESTS}/{first:020d}.json"):
                 self._fail(f"{expected} is missing")
-            if (manifest.first, manifest.book, encode(manifest)) != (first, self.book, data):
+            if (manifest.v, manifest.first, manifest.book, encode(manifest)) != (1, first, self.book, data):
                 self._fail(f"{key} was changed")
             if manifest.previous != previous:
                 self._fail(f"{previous_key or key} was changed")
             first, previous, previous_key = manifest.next, digest_of(data), key
             yield manifest
+
+    def _check_newest(self, manifest: parts.Manifest) -> None:
+        """No later manifest has its digest, so compare it with its files."""
+        found = {x: values_of(read_file(self._store, x.name, self._read(x), ["offset"])[0]) for x in manifest.files}
+        last = max((position for positions in found.values() for position in positions), default=0)
+        if last + 1 != manifest.next or any(file.rows != len(positions) for file, positions in found.items()):
+            self._fail(f"{parts.MANIFESTS}/{manifest.first:020d}.json was changed")
 
     def _read(self, file: File) -> bytes | None:
         data = self._store.get(file.name)

@@ -55,7 +55,7 @@ class Session(NamedTuple):
         lake, extent = self.lake, self.extent
         files = f"{lake.files:,} files of the lake with the log of {lake.book}, against their chained manifests"
         skipped = (
-            f"{n:,} records on `{topic}` that are not Quorum's, and were skipped" for topic, n in lake.skipped.items()
+            f"records on `{topic}` that are not Quorum's, and were skipped: {n:,}" for topic, n in lake.skipped.items()
         )
         overdue = DivergedError(
             f"{lake.where}: the desk went on for over {MAX_LAG_MIN} minutes after {extent.last}, so files were"
@@ -94,6 +94,7 @@ def read_session(where: str, book: str, out: Path) -> Session:
         whole, run = export(lake, lake.book, Path(scratch), last=NEVER), RunDir(Path(scratch))
         entries = whole.journal_entries
         extent = extent_of(run, entries, lake.newest_progress(), lambda seq: show("finding its end", seq, entries))
+        extent = extent._replace(rest="; ".join(filter(None, (extent.rest, lake.unfinished))))
         if not extent.last.seq:
             raise DivergedError(f"{where}: no entry of {lake.book} is complete; left out: {extent.rest}")
         exported = export(_FolderLog(run, lake.where), lake.book, out, last=extent.last.seq)

@@ -52,26 +52,29 @@ def export(
         raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
     log = FileLog(out)
     seq = derived = duplicates = 0
-    for entry in takewhile(lambda each: each.seq <= last, chain([first], entries)):
-        if entry.seq != seq + 1:
-            raise DivergedError(
-                f"{event_log.where}: journal entries of {name} are missing between {seq} and {entry.seq}"
-            )
-        seq = entry.seq
-        if market_data or type(entry) not in MARKET_EVENTS:
-            log.journal(entry)
-    for topic in DERIVED_TOPICS:
-        events = (each for each in event_log.events(topic, name) if each.seq <= last)
-        # A desk may record its software for a book that has moved before that book's earlier settings are copied.
-        for event, is_repeat in _with_repeats(sorted(events, key=attrgetter("seq")) if topic == BOOKS else events):
-            if is_repeat:
-                duplicates += 1
-                continue
-            log.derived(event)
-            derived += 1
-            if isinstance(event, BookChanged):
-                book = book_of(event.settings)
-    digest = log.close()
+    try:
+        for entry in takewhile(lambda each: each.seq <= last, chain([first], entries)):
+            if entry.seq != seq + 1:
+                raise DivergedError(
+                    f"{event_log.where}: journal entries of {name} are missing between {seq} and {entry.seq}"
+                )
+            seq = entry.seq
+            if market_data or type(entry) not in MARKET_EVENTS:
+                log.journal(entry)
+        for topic in DERIVED_TOPICS:
+            events = (each for each in event_log.events(topic, name) if each.seq <= last)
+            # A desk may record its software for a moved book before that book's earlier settings are copied.
+            for event, is_repeat in _with_repeats(sorted(events, key=attrgetter("seq")) if topic == BOOKS else events):
+                if is_repeat:
+                    duplicates += 1
+                    continue
+                log.derived(event)
+                derived += 1
+                if isinstance(event, BookChanged):
+                    book = book_of(event.settings)
+        digest = log.close()
+    finally:
+        log.close_files()
     if book is None:
         raise LogError(f"{event_log.where} has no settings for book {name}: its topic `{BOOKS}` lacks them")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")

@@ -39,7 +39,8 @@ class Finished(NamedTuple):
         if not path.is_file():
             raise ArchiveError(
                 f"{folder}: has no {SUMMARY}; only a replay that ended without an error has metrics. If it is a live"
-                f" session, `quorum compare {folder}` alone compares it with its backtest"
+                f" session, `quorum compare {folder}` alone compares it with its backtest, and its lake has metrics"
+                " from the first price on"
             )
         try:
             data = path.read_bytes()

@@ -47,6 +47,7 @@ nav:
           - feeds.md
           - lake.md
           - sql.md
+          - duckdb.md
       - Models:
           - ticker.md
           - models.md

@@ -201,6 +201,12 @@ def _period_starts(times: npt.NDArray[np.datetime64], unit: str) -> list[int]:
     return np.flatnonzero(np.diff(periods, prepend=periods[:1] - 1)).tolist()
 
 
+def with_events_as(table: pa.Table, kind: pa.DataType) -> pa.Table:
+    """Cast the column `event`, if there is one. It is bytes in memory, and text in a file, where SQL reads its JSON."""
+    index = table.schema.get_field_index("event")
+    return table if index < 0 else table.set_column(index, "event", table["event"].cast(kind))
+
+
 def encoded(table: pa.Table) -> bytes:
     """Encode a table as Parquet: integers as differences, repeated values with a dictionary, the rest compressed with
     zstd.
@@ -220,7 +226,7 @@ def encoded(table: pa.Table) -> bytes:
     small = integers | {"key", "interval_ns", "side"} | {name for name in repeated if table[name].type == pa.float64()}
     file = pa.BufferOutputStream()
     pq.write_table(
-        table,
+        with_events_as(table, pa.string()),
         file,
         compression={name: "none" if name in small else "zstd" for name in (*table.column_names, "depth.list.element")},
         row_group_size=ROW_GROUP_ROWS,

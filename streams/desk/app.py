@@ -34,6 +34,7 @@ from quorum.streams.kafka.faust.running import CommittedConsumer, CommittedThrea
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import is_filler
 
 Records = Sequence[ConsumerRecord[bytes, bytes]]
 
@@ -142,7 +143,7 @@ def make_app(
 
 def _process(agent: JournalAgent, records: Records, ended: threading.Event) -> int:
     """Process records until the agent has ended. The next desk finds the rest by the books' positions."""
-    pending = (each for each in records if not ended.is_set())
+    pending = (each for each in records if not (ended.is_set() or is_filler(each.key, each.value)))
     converted = (JournalRecord(each.partition, each.offset, each.value or b"", each.headers) for each in pending)
     return agent.process(records[0].partition, converted)
 

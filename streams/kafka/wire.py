@@ -25,6 +25,8 @@ MOVED = "moved"
 
 It is empty on a fill that was copied back from the journal.
 """
+FILLER = b"/filler"
+"""Key of a record without a value, with which a restore fills an offset that had no record. No book has this name."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
@@ -82,6 +84,11 @@ def read_frame(
     seqs = position.seqs
     is_placed = all(book and partition_of(book) == partition for book in seqs)
     return (position, entries) if is_placed and all(0 < e.seq <= seqs.get(e.book, 0) for e in entries) else None
+
+
+def is_filler(key: bytes | None, value: bytes | None) -> bool:
+    """Return whether a record only takes up an offset. Readers skip it like a transaction marker."""
+    return value is None and key == FILLER
 
 
 def pack(lines: Sequence[bytes]) -> bytes:

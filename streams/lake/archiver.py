@@ -13,7 +13,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from heapq import nlargest
 from itertools import accumulate, chain, compress, groupby
 from logging import getLogger
-from operator import countOf, lt
+from operator import countOf, lt, not_
 from typing import cast
 
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
@@ -24,13 +24,13 @@ from quorum.archive.lake.kafka_record import all_packed
 from quorum.archive.lake.layout import Fields
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError
-from quorum.streams.kafka.cluster import NO_TOPIC, no_topic
+from quorum.streams.kafka.cluster import NO_TOPIC, Cluster, no_topic
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF, Place
+from quorum.streams.kafka.wire import PARTITIONS_OF, Place, is_filler
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, check_history, locate
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
@@ -81,7 +81,7 @@ class Archiver(Part):
         """
         self._health.probe(ARCHIVER_GROUP, lambda: "" if self._archivers else "no partition is assigned")
         self._pool = ThreadPoolExecutor(THREADS, thread_name_prefix=ARCHIVER_GROUP)
-        reader = Reader(self._kafka, group=ARCHIVER_GROUP, member=self._worker, finds_ends=True)
+        reader = Reader(self._kafka, group=ARCHIVER_GROUP, member=self._member(), finds_ends=True)
         self._consumer = reader.client
         reader.subscribe(
             self._topics.values(), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
@@ -105,6 +105,13 @@ class Archiver(Part):
             reader.close()
 
     # Input from Kafka
+
+    def _member(self) -> str:
+        """Return its name in the group. A known name gets its old partitions back, without any added meanwhile."""
+        if not self._worker:
+            return ""
+        counts, _ = Cluster(self._kafka).partitions()
+        return f"{self._worker}-{sum(counts.get(name, 0) for name in self._topics)}"
 
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         """Start each partition at the end of its chain. If the chain cannot be continued, pause the partition."""
@@ -270,7 +277,7 @@ def _by_place(messages: Sequence[Message]) -> Iterator[tuple[Place, Sequence[Mes
 def fields_of(messages: Sequence[Message], expected: int) -> Fields:
     """Return the fields of the messages whose offsets rise from `expected`. No Python code runs for each.
 
-    The others were in transit before the partition's position was reset.
+    The others were in transit before the partition's position was reset. A restore's fillers are left out too.
     """
     offsets = cast("list[int]", [*map(Message.offset, messages)])
     if not all(map(lt, [expected - 1, *offsets], offsets)):
@@ -278,4 +285,6 @@ def fields_of(messages: Sequence[Message], expected: int) -> Fields:
         messages, offsets = [*compress(messages, rises)], [*compress(offsets, rises)]
     stamps = [*chain.from_iterable(map(Message.timestamp, messages))]
     keys, values = [*map(Message.key, messages)], [*map(Message.value, messages)]
+    if None in values and any(fillers := [*map(is_filler, keys, values)]):
+        return fields_of([*compress(messages, map(not_, fillers))], expected)
     return Fields(offsets, stamps[1::2], stamps[::2], keys, all_packed(headers_in(messages)), values)

@@ -9,10 +9,10 @@ from quorum.archive.lake.chains import Partition
 from quorum.archive.lake.verify import threads
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_MS
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF, Place, places_of
+from quorum.streams.kafka.wire import PARTITIONS_OF, Place
 from quorum.streams.lake.restore import THREADS, has_survived
 
 
@@ -29,7 +29,7 @@ class Backlog(NamedTuple):
 def backlogs(kafka: Kafka, store: Store, chains: Sequence[Partition]) -> list[Backlog]:
     """Return the backlogs in all partitions of the topics of `chains`. Raises KafkaError or StoreError."""
     archived = {(chain.topic, chain.partition): chain for chain in chains if chain.links}
-    bounds = bounds_of(kafka, places_of(sorted(PARTITIONS_OF.keys() & {chain.topic for chain in chains})))
+    bounds = bounds_of(kafka, current_places(kafka, sorted(PARTITIONS_OF.keys() & {chain.topic for chain in chains})))
 
     def compare(place: Place) -> Backlog | None:
         (low, high), chain, name = bounds[place], archived.get(place), "{}/{}".format(*place)

@@ -32,13 +32,11 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import MOVED, Position
 from quorum.streams.kafka_log import KafkaLog
 from quorum.streams.lake.restore import CREATE_TIME
-from quorum.streams.lake.writer import Writer
+from quorum.streams.lake.writer import MIN_GAP, Writer
 
 _TYPES = re.compile("|".join(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS).encode())
 _Ids = set[tuple[str, str]]
 """Records of `fills`, each as its book and id."""
-_MIN_GAP = 2
-"""Offsets that a gap without a record before it takes: a filler, and the marker that aborts it."""
 
 
 class Completed(NamedTuple):
@@ -94,7 +92,7 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
     lost = _find_lost(journaled, present)
     records = list(_records(lost, high, read))
     if records or high < read:
-        end = max(read, records[-1].offset + 1 if records else high + _MIN_GAP)
+        end = max(read, records[-1].offset + 1 if records else high + MIN_GAP)
         with closing(Writer(kafka, FILLS, n, high)) as writer:
             for offset in writer.write(records, end):
                 progress(offset, end)

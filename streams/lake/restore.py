@@ -1,7 +1,7 @@
 """Restores topics from a lake: each record at its original offset, with its key, headers, value and timestamp.
 
 Offsets stored in journals and snapshots therefore stay valid. Nothing is written unless the lake's chain is complete,
-and nothing is written after records that are not the lake's.
+and nothing is written after records that are not the lake's. Of the saved states, only recent and sound ones return.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from functools import partial
-from itertools import takewhile, zip_longest
+from itertools import takewhile
 from typing import NamedTuple
 
 from confluent_kafka import KafkaException, Message
@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from quorum.archive.lake.chains import Partition, read_settled
 from quorum.archive.lake.kafka_record import KafkaRecord, packed
-from quorum.archive.lake.records import segments_of
+from quorum.archive.lake.records import records_in
 from quorum.archive.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import UNREADABLE
@@ -28,7 +28,7 @@ from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
 from quorum.schemas.topics import BOOKS, FILLS, JOURNAL, TOPICS
 from quorum.streams.journal.writer import PRODUCERS, transactional_id
-from quorum.streams.kafka.admin import create_topics, disable_retention, trim
+from quorum.streams.kafka.admin import add_partitions, create_topics, disable_retention, trim
 from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_progress, read_back
@@ -36,6 +36,8 @@ from quorum.streams.kafka.records import headers_in, heads_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import PARTITIONS_OF
+from quorum.streams.lake.positions import move_readers
+from quorum.streams.lake.states import CHOSEN, StateChoice
 from quorum.streams.lake.writer import Writer
 from quorum.streams.raw_records import EntryHead, read_head
 
@@ -43,7 +45,7 @@ THREADS = 4
 SWITCH_S = 0.0001
 """Seconds that a thread waits for the interpreter lock during a restore.
 
-The journal needs the lock after each of its many short requests. With Python's 5 ms it stands still while others write.
+`fills` needs the lock after each of its many short requests. With Python's 5 ms it stands still while others write.
 """
 _REQUEST = re.compile(b"BookChangeRequested|BookRetirementRequested")
 _ANSWERS = {kind.__name__ for kind in (BookChanged, BookChangeRefused, BookRetired)}
@@ -82,28 +84,28 @@ def restore(
     comes last, and is left out with a StoreError if the journal has newer settings or is not restored yet.
     """
     chains = _verified(store, topics)
-    for chain in chains:
-        if chain.partition >= PARTITIONS_OF.get(chain.topic, 0):
-            raise StoreError(
-                f"{store.where} contains {chain.name}, which this version does not have; restore it with the "
-                "version that wrote it"
-            )
     _abort_transactions(kafka)
     create_topics(kafka)
-    bounds = bounds_of(kafka, [(chain.topic, chain.partition) for chain in chains])
-    ranges = [bounds[chain.topic, chain.partition] for chain in chains]
+    places, restored = [(chain.topic, chain.partition) for chain in chains], set(topics or PARTITIONS_OF)
+    add_partitions(kafka, places)
+    bounds = bounds_of(kafka, places)
+    ranges = [bounds[place] for place in places]
     reached = [high for _, high in ranges]
     total = sum(chain.links[-1].manifest.next for chain in chains if chain.links)
     stopping = threading.Event()
 
-    def write(index: int) -> Restored:
+    def write(index: int, choice: StateChoice | None = None) -> Restored:
         def report(offset: int) -> None:
             reached[index] = offset
             progress(sum(reached), total)
             if stopping.is_set():
                 raise KafkaError("the restore was stopped")
 
-        return _write(kafka, store, chains[index], ranges[index][1], existing[index] or 0, report)
+        return _write(kafka, store, chains[index], ranges[index][1], existing[index] or 0, report, choice)
+
+    def write_states(partition: int) -> list[Restored]:
+        choice = StateChoice(kafka, store, chains, restored, partition)
+        return [write(index, choice) for index, (topic, n) in enumerate(places) if topic in CHOSEN and n == partition]
 
     with _short_turns(), threads(THREADS) as pool:
         existing = list(pool.map(partial(_count_existing, kafka, store), chains, ranges))
@@ -112,7 +114,11 @@ def restore(
         disable_retention(kafka, sorted({chain.topic for chain in chains}))
         try:
             books = [index for index, chain in enumerate(chains) if chain.topic == BOOKS]
-            done = list(pool.map(write, (index for index in range(len(chains)) if index not in books)))
+            first = [index for index, chain in enumerate(chains) if chain.topic not in {BOOKS, *CHOSEN}]
+            done = list(pool.map(write, first))
+            for states in pool.map(write_states, sorted({n for topic, n in places if topic in CHOSEN})):
+                done += states
+            move_readers(kafka, restored)
             for index in books:
                 _check_settings(kafka, store, chains[index])
             return [*done, *pool.map(write, books)]
@@ -183,14 +189,12 @@ def _verified(store: Store, topics: Sequence[str]) -> list[Partition]:
     if faults := report.faults:
         more = f", and {len(faults) - 1:,} more" if len(faults) > 1 else ""
         raise StoreError(f"{store.where} is damaged: {faults[0]}{more}; nothing was restored")
+    if unknown := sorted({chain.topic for chain in report.chains} - PARTITIONS_OF.keys()):
+        raise StoreError(
+            f"{store.where} contains topic {unknown[0]}, which this version does not have; restore it with the "
+            "version that wrote it"
+        )
     return report.chains
-
-
-def records_in(store: Store, chain: Partition, start: int = 0) -> Iterator[list[KafkaRecord]]:
-    """Yield a partition's records from `start` on, in batches. Raises StoreError if they are not the archived ones."""
-    manifests = [link.manifest for link in chain.links if link.manifest.next > start]
-    for segments in segments_of(store, manifests, chain.moved):
-        yield [record for _, records in segments for record in records if record.offset >= start]
 
 
 def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[int, int]) -> int | None:
@@ -202,11 +206,13 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
         lambda each: each.offset < high, (each for batch in records_in(store, chain) for each in batch)
     )
     count = 0
-    for record, message in zip_longest(archived, read_back(kafka, chain.topic, chain.partition, low, high)):
-        if record is None or message is None or not is_same(record, record_of(message)):
+    is_sparse = chain.topic in _COMPACTED
+    for found in map(record_of, read_back(kafka, chain.topic, chain.partition, low, high)):
+        record = next((each for each in archived if not is_sparse or each.offset >= found.offset), None)
+        if record is None or not is_same(record, found):
             return None
         count += 1
-    return count
+    return count if is_sparse or next(archived, None) is None else None
 
 
 def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition, int]]) -> str:
@@ -269,17 +275,24 @@ def _has_restorable_time(record: KafkaRecord) -> bool:
 
 
 def _write(
-    kafka: Kafka, store: Store, chain: Partition, high: int, existing: int, report: Callable[[int], None]
+    kafka: Kafka,
+    store: Store,
+    chain: Partition,
+    high: int,
+    existing: int,
+    report: Callable[[int], None],
+    choice: StateChoice | None,
 ) -> Restored:
     written = retimed = 0
     with closing(Writer(kafka, chain.topic, chain.partition, high)) as writer:
-        for records, end in _after(store, chain, high):
+        for archived, end in _after(store, chain, high):
+            records = [each for each in archived if choice.keeps(chain.topic, each)] if choice else archived
             for offset in writer.write(records, end):
                 report(offset)
             written += len(records)
             retimed += len(records) - sum(map(_has_restorable_time, records))
     first = chain.links[0].manifest.first if chain.links else 0
-    if trimmed := max(first, writer.trimmed):
+    if (trimmed := max(first, writer.trimmed)) and chain.topic not in _COMPACTED:  # Kafka refuses to trim those
         trim(kafka, chain.topic, chain.partition, trimmed)
     ends_at = max((link.manifest.observed_to for link in chain.links), default=0)
     return Restored(chain.topic, chain.partition, written, existing, writer.at, retimed, ends_at)

@@ -197,12 +197,12 @@ def test_an_interrupted_restore_can_be_resumed(
 
 
 @pytest.mark.nightly
-def test_a_single_gap_in_a_public_topic_gets_no_filler(target: Kafka, tmp_path: Path) -> None:
+def test_other_programs_see_no_filler_in_a_public_topic(target: Kafka, tmp_path: Path) -> None:
     store, found = FolderStore(tmp_path), segments("ticks", 3)
     fill(store, "ticks", 0, found)
     restore(target, store)
     offsets = [record.offset for _, _, records in found for record in records]
-    consumer = Consumer(target.consumer("reader") | {"isolation.level": "read_uncommitted"})
+    consumer = Consumer(target.consumer("reader"))
     consumer.assign([TopicPartition(target.name("ticks"), 0, 0)])
     seen = [message.offset() for message in consumer.consume(len(offsets), PATIENCE_S)]
     consumer.close()

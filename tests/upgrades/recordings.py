@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 
 from quorum.archive.lake.kafka_record import KafkaRecord
+from quorum.archive.lake.records import records_in
 from quorum.archive.lake.verify import verify
 from quorum.connectors.store.opening import open_store
-from quorum.streams.lake.restore import records_in
 from quorum.testkit.venue.server import Request
 
 ROOT = Path(__file__).parents[2]

@@ -15,7 +15,7 @@ import pyarrow.parquet as pq
 from quorum.archive.lake.chain_elements import Compaction, File, Merge, digest_of, file_of
 from quorum.archive.lake.chains import Partition, read_partition
 from quorum.archive.lake.layout import compactions_folder, hour_of, read_file
-from quorum.archive.layout import ROW_GROUP_ROWS, encoded, joined
+from quorum.archive.layout import ROW_GROUP_ROWS, encoded, joined, with_events_as
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.codec import encode
@@ -105,7 +105,13 @@ def _readable(store: Store, name: str, table: pa.Table) -> bytes:
     try:
         read_file(store, name, data := encoded(table))
     except StoreError:
-        pq.write_table(table, file := pa.BufferOutputStream(), ROW_GROUP_ROWS, compression="none", use_dictionary=False)
+        pq.write_table(
+            with_events_as(table, pa.string()),
+            file := pa.BufferOutputStream(),
+            ROW_GROUP_ROWS,
+            compression="none",
+            use_dictionary=False,
+        )
         read_file(store, name, data := file.getvalue().to_pybytes())
     return data
 

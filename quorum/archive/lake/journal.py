@@ -88,6 +88,7 @@ def _entries(record: KafkaRecord) -> list[_Entry] | None:
     for position, line in enumerate(record.value.split(b"\n")):
         try:
             event = decode_own(line)
+            line.decode()  # it is stored as text, and the decoder does not check the fields that it skips
         except UNREADABLE:
             return None
         if not BOOK_NAME.fullmatch(event.book):

@@ -15,7 +15,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from quorum.archive.lake.kafka_record import KafkaRecord
-from quorum.archive.layout import HOUR, encoded, folder_of
+from quorum.archive.layout import HOUR, encoded, folder_of, with_events_as
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MS
@@ -78,7 +78,7 @@ def read_file(store: Store, name: str, data: bytes | None, columns: Sequence[str
         raise StoreError(f"{store.where}/{name}: is missing; run `quorum ops lake verify` to see what else is")
     try:
         table = read_parquet(data, f"{store.where}/{name}", columns)
-        return table.select(columns) if columns else table
+        return with_events_as(table.select(columns) if columns else table, pa.binary())
     except ArchiveError as error:
         raise StoreError(str(error)) from None
     except (pa.ArrowException, OSError, KeyError) as error:

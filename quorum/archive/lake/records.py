@@ -19,7 +19,7 @@ import pyarrow.compute as pc
 
 from quorum.archive.lake import journal, ticks
 from quorum.archive.lake.chain_elements import Manifest
-from quorum.archive.lake.chains import segment_of
+from quorum.archive.lake.chains import Partition, segment_of
 from quorum.archive.lake.columns import envelope, form_of, kind_of, of_whole_events
 from quorum.archive.lake.kafka_record import KafkaRecord, packed, table_sha256s
 from quorum.archive.lake.layout import (
@@ -96,6 +96,16 @@ def segments_of(
                 )
         records = raw_records(table)
         yield [(manifest, records[lo:hi]) for manifest, (lo, hi) in zip(batch, pairwise([0, *ends]), strict=True)]
+
+
+def records_in(store: Store, chain: Partition, start: int = 0, end: int | None = None) -> Iterator[list[KafkaRecord]]:
+    """Yield a partition's records from `start` on in batches, up to the segment that reaches `end`.
+
+    Raises StoreError if they are not the archived ones.
+    """
+    later = (link.manifest for link in chain.links if link.manifest.next > start)
+    for segments in segments_of(store, (each for each in later if end is None or each.first < end), chain.moved):
+        yield [record for _, records in segments for record in records if record.offset >= start]
 
 
 def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:

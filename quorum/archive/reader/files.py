@@ -340,6 +340,8 @@ def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.
             return pa.array([OPTIONAL[name]] * table.num_rows, kind)
         raise ArchiveError(f"{file.place}: column {name} is missing")
     column = table[name]
+    if name == "event" and _plain(column.type) == pa.string():
+        column = column.cast(kind)
     if _plain(column.type) != kind:
         raise ArchiveError(
             f"{file.place}: column {name} has type {column.type} instead of {kind};"

@@ -208,7 +208,7 @@ def empty_dataset(table: Table) -> ds.Dataset:
 
 
 def scanned_schema(table: Table) -> pa.Schema:
-    """Return the columns of a table's files and folders. Events and dictionary columns become strings."""
+    """Return the columns of a table's files and folders. Dictionary columns become strings."""
     fields = [pa.field(field.name, _scanned(field)) for field in table.schema]
     return pa.schema([*fields, *(pa.field(name, FOLDER_TYPES[name]) for name in table.folders)])
 
@@ -216,7 +216,7 @@ def scanned_schema(table: Table) -> pa.Schema:
 def _scanned(field: pa.Field) -> pa.DataType:
     if pa.types.is_dictionary(field.type):
         return field.type.value_type
-    return pa.string() if field.name == "event" else field.type
+    return field.type
 
 
 def _is_of(table: Table, key: str) -> bool:

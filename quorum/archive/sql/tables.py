@@ -38,17 +38,27 @@ class Table(NamedTuple):
     """Columns encoded in the names of the subfolders, outermost first."""
 
 
+def _stored(schema: pa.Schema) -> pa.Schema:
+    return pa.schema([field.with_type(pa.string()) if field.name == "event" else field for field in schema])
+
+
 def _raw(topic: str) -> list[Table]:
     kinds = [kind for kind, folder in TOPIC_FOLDERS.items() if folder == topic] or [topic]
     return [
-        Table(kind, f"raw/{topic}/", kind, pa.schema([*with_depth(SCHEMAS.get(kind, EVENTS)), *RECORD_COLUMNS]), HOURLY)
+        Table(
+            kind,
+            f"raw/{topic}/",
+            kind,
+            pa.schema([*_stored(with_depth(SCHEMAS.get(kind, EVENTS))), *RECORD_COLUMNS]),
+            HOURLY,
+        )
         for kind in kinds
     ]
 
 
 TABLES: tuple[Table, ...] = (
     *(table for topic in TOPICS if topic.name != JOURNAL for table in _raw(topic.name)),
-    Table(JOURNAL, "journal/", JOURNAL, journal.ENTRY_COLUMNS, ("book", *HOURLY)),
+    Table(JOURNAL, "journal/", JOURNAL, _stored(journal.ENTRY_COLUMNS), ("book", *HOURLY)),
     Table("journal-records", "raw/journal/", "records", journal.FRAME_COLUMNS, HOURLY),
     Table("processed-bars", "processed/bars/", "bars", SCHEMAS["bars"], ("interval", *DAILY)),
     Table("processed-indicators", "processed/indicators/", "indicators", INDICATORS, ("interval", *DAILY)),

@@ -124,7 +124,7 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
     book, feeds = (yaml.safe_load((EXAMPLES / name).read_bytes()) for name in ("live.yaml", "news-feeds.yaml"))
     book["models"] = yaml.safe_load((EXAMPLES / "live-vote.yaml").read_bytes())["models"]
     book["analysts"] |= {"models": ["claude", "gpt"], "deadline_s": 50}
-    book |= {"budget": {"per_day_usd": 10}, "text": {"keys": ["BTC"]}}
+    book |= {"budget": {"per_day_usd": 10}, "text": {"keys": ["BTC"], "sources": ["wire"]}}
     title, vote = "Bitcoin miners open a plant in Norway", json.dumps(VOTE | {"stop_price": None, "target_price": None})
     article = {"source": {"name": "Wire"}, "title": title, "url": "https://example.org/1"}
     article["publishedAt"] = datetime.now(UTC).isoformat()
@@ -146,6 +146,7 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
             started = stack.up()
             stack.wait_for("the book trades", lambda: has_traded(kafka, "live"))
             stack.wait_for("a model reads the news", lambda: title in str(gpt.requests))
+            stack.wait_for("the desk shows it", lambda: stack.shows(*SERIES))
             stack.stop(started["archiver"])  # it writes what it holds
             query = stack.run_in("web", "data", "sql", "--lake", "s3://quorum/lake", "SELECT title FROM news_published")
             assert (query.wait(PATIENCE_S), title in stack.log_of(query)) == (0, True), stack.log_of(query)

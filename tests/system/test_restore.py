@@ -19,6 +19,8 @@ from confluent_kafka import KafkaException
 
 from quorum.agents.common.snapshot import unpack
 from quorum.agents.running import RunningBook
+from quorum.archive.lake.manifests import Chain
+from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.run import audit
 from quorum.replay.code_version import Software
 from quorum.replay.exchange.state import ExchangeState
@@ -32,6 +34,7 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
+from quorum.storage.log import FileLog
 from quorum.streams.desk import bookhost, worker
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.desk.bookhost import BookHost
@@ -43,7 +46,10 @@ from quorum.streams.kafka.reading import Reader, newest_position, read_back, rea
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.transactions import open_transactions
+from quorum.streams.kafka.wire import places_of
 from quorum.streams.kafka_log import KafkaLog
+from quorum.streams.lake.restore import record_of
+from quorum.streams.lake.session import read_session
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
@@ -426,8 +432,14 @@ def test_an_audit_names_the_losses_if_topics_were_restored_to_different_times(jo
             stage.command(BookResumed, operator="test")  # the fill of a lost order halts the book
             stage.trade(26)
         export(KafkaLog(KAFKA), BOOK.name, tmp_path)
+        for place in places_of(FileLog.topics):
+            if records := [*map(record_of, read_back(KAFKA, *place, 0))]:
+                Chain(FolderStore(tmp_path / "lake"), *place).commit(0, records[-1].offset + 1, records)
 
     Stage().play(scene)
+    read_session(str(tmp_path / "lake"), BOOK.name, tmp_path / "archived")
+    with pytest.raises(DivergedError, match=r"restore.*none differs"):
+        audit(tmp_path / "archived")
     with pytest.raises(DivergedError, match=r"^the \w+ lacks [^{]* restore.*none differs"):
         audit(tmp_path)
     orders = tmp_path / "log/orders.jsonl"

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from quorum.replay.provenance import this_provenance
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
 from tests.tiers import sampled
 
@@ -15,7 +16,9 @@ from tests.tiers import sampled
 @pytest.fixture
 def copy(tmp_path: Path) -> Path:
     """Return a copy of the golden session that a test may tamper with."""
-    return Path(shutil.copytree(SESSION, tmp_path / "session"))
+    session = Path(shutil.copytree(SESSION, tmp_path / "session"))
+    this_provenance().write(session)
+    return session
 
 
 def test_audit_proves_the_golden_session(copy: Path) -> None:

@@ -26,6 +26,7 @@ from quorum.archive.reader.listing import ALWAYS
 from quorum.connectors.files import parquet, size_limits
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.replay import _table_difference
+from quorum.replay.provenance import this_provenance
 from quorum.schemas.errors import ArchiveError, StoreError
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
 from tests.connectors.lake.lakes import START_NS, fill, segments, small_lake
@@ -166,7 +167,9 @@ def test_import_rejects_a_row_without_an_end(tmp_path: Path) -> None:
 
 @pytest.fixture
 def run(tmp_path: Path) -> Path:
-    return Path(shutil.copytree(SESSION, tmp_path / "run"))
+    run = Path(shutil.copytree(SESSION, tmp_path / "run"))
+    this_provenance().write(run)
+    return run
 
 
 OPENED = {

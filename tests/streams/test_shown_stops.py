@@ -107,6 +107,7 @@ def test_a_split_restates_an_earlier_fill_once(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(topic_watcher, "_reader", lambda _: reader)
     monkeypatch.setattr(topic_watcher, "bounds_of", lambda *_: {})
     monkeypatch.setattr(topic_watcher, "header_of", lambda *_: None)
+    monkeypatch.setattr(topic_watcher, "TransactionWatch", lambda *_: Mock(blocked=list))
     watcher = topic_watcher.KafkaWatcher(Kafka())
     watcher.follow(0)
     assert stops(watcher.overview) == {BTC: "23"}

@@ -28,6 +28,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "venue": ("orders do not reach the venue", "runbook/no-venue"),
     "broker": ("Kafka cannot be used", "runbook/no-kafka"),
     "partition": ("a partition is blocked", "runbook/blocked-partition"),
+    "topic": ("a topic may lose records", "own-cluster"),
     "disk": ("the log cannot be written", "paper"),
     "channel": ("alerts are not delivered", "operations"),
     "fill": ("a fill", ""),

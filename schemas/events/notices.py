@@ -23,6 +23,7 @@ NoticeKind = Literal[
     "venue",
     "broker",
     "partition",
+    "topic",
     "disk",
     "channel",
     "fill",

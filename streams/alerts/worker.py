@@ -182,8 +182,8 @@ def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[Prob
     except KafkaError:  # the sentinel reports it
         return kept
     # Named by their text, so that an open incident does not hide the same fault in one more topic.
-    found = [Problem(f"topics/{crc32(text.encode()):08x}", "broker", "critical", text) for text in sentences(unsafe)]
-    return [*kept, *found, Problem("topics/unchecked", "broker", "warning", unchecked)] if unchecked else found
+    found = [Problem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in sentences(unsafe)]
+    return [*kept, *found, Problem("topics/unchecked", "topic", "warning", unchecked)] if unchecked else found
 
 
 def _change_of(message: Message) -> Change | None:

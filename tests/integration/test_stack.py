@@ -18,6 +18,7 @@ import yaml
 
 from deploy.kafka.broker import free_port, is_free, what_is_missing
 from quorum.connectors.environment import without_keys
+from quorum.connectors.store.opening import open_store
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.topics import PAPER_FILLS
 from quorum.streams.kafka.settings import Kafka
@@ -143,11 +144,12 @@ def test_hosted_models_trade_on_news_with_the_keys_in_dotenv(kafka: Kafka, tmp_p
         lines = ["QUORUM_BOOK=my book.yaml", "QUORUM_FEEDS=my news.yaml", "COMPOSE_PROFILES=bars"]
         lines += [f"QUORUM_KEYS={bindings}", *(f"{name}=my-{name}" for name in servers)]
         with closing(Stack(kafka, tmp_path, tmp_path, s3_lake, "\n".join(lines))) as stack:
-            started = stack.up()
+            stack.up()
             stack.wait_for("the book trades", lambda: has_traded(kafka, "live"))
             stack.wait_for("a model reads the news", lambda: title in str(gpt.requests))
             stack.wait_for("the desk shows it", lambda: stack.shows(*SERIES))
-            stack.stop(started["archiver"])  # it writes what it holds
+            store = open_store(s3_lake)
+            stack.wait_for("the lake has the news", lambda: any(store.list("raw/news/")))
             query = stack.run_in("web", "data", "sql", "--lake", "s3://quorum/lake", "SELECT title FROM news_published")
             assert (query.wait(PATIENCE_S), title in stack.log_of(query)) == (0, True), stack.log_of(query)
         for name, server in servers.items():

@@ -49,6 +49,11 @@ ROLES = ("sequencer", "desk", "strategy", "executor", "venue", "archiver")
 QUOTE_S = 0.25
 SWING_S = 2
 """Seconds after which the price turns, and with it both books."""
+OVERLOADED_S = 45
+"""Seconds without a trade after which the market slows down.
+
+A book opens nothing while its strategy owes an answer, and on an overloaded machine that takes longer than a bar.
+"""
 SETTINGS = {
     "features": {"bar_s": 1, "ema_fast": 1, "ema_slow": 2, "atr": 2},
     "strategy": {"mode": "advisory", "stop_atr": 20},
@@ -70,7 +75,7 @@ class Trading(VenueSession):
         self.engine.unique_ids = "none"  # an order that is sent twice must show
         self.witness = Witness(cluster.bootstrap, self.kafka.namespace, set(map(partition_of, BOOKS)))
         self.workers: dict[str, subprocess.Popen[bytes]] = {}
-        self.market = Threads()
+        self.market, self._quote_s = Threads(), QUOTE_S
         self.acknowledged: list[str] = []
         """Ids of the quotes that Kafka has confirmed."""
 
@@ -92,7 +97,7 @@ class Trading(VenueSession):
 
         producer = Producer({**CLIENT, "bootstrap.servers": self.kafka.bootstrap, "enable.idempotence": True})
         numbers, key = count(), SPOT.instrument
-        while not stopping.wait(QUOTE_S):
+        while not stopping.wait(self._quote_s):
             now, price = time.time_ns(), PRICE + int(time.time()) // SWING_S % 2 * 10
             with self.engine.lock:
                 self.engine.set_price(key, price)
@@ -107,6 +112,7 @@ class Trading(VenueSession):
         since_s = time.time()
 
         def have_traded() -> bool:
+            self._quote_s = max(QUOTE_S, (time.time() - since_s - OVERLOADED_S) / 10)
             self.witness.read()
             for role, worker in self.workers.items():
                 if worker.poll() is not None:
@@ -114,6 +120,7 @@ class Trading(VenueSession):
             return all(self.witness.has_traded(book, since_s) for book in BOOKS)
 
         self.wait_for("both books trade", have_traded)
+        self._quote_s = QUOTE_S
 
     def suffer(self, fault: str, seed: int) -> float:
         """Inject a fault, repair it, and return the longest time between two fills of a book, in seconds."""
@@ -235,11 +242,11 @@ def kill_with_workers(how_many: int, run: Trading, rng: Random) -> None:
 
 
 FAULTS: dict[str, Callable[[Trading, Random], None]] = {
-    **{f"kill-{victim}": partial(kill, victim) for victim in VICTIMS},
     "freeze": freeze,
-    "rolling-restart": rolling_restart,
     "kill-with-two-workers": partial(kill_with_workers, 2),
     "kill-with-all-workers": partial(kill_with_workers, len(ROLES)),
+    **{f"kill-{victim}": partial(kill, victim) for victim in VICTIMS},
+    "rolling-restart": rolling_restart,
 }
 
 

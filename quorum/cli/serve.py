@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import getpass
+import signal
 import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -58,10 +59,12 @@ def serve(
         from quorum.api.security.access import access_of
         from quorum.api.served_books import Sources
         from quorum.api.server import listen, server_of
-        from quorum.streams.lake.source import open_sources
+        from quorum.streams.lake.source import is_lake, open_sources
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)
+    if any(map(is_lake, runs or ())):  # the default action would leave the copy of a session on the disk
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
     folders = ctx.with_resource(open_sources(runs or (), book))
     sources = Sources(folders, kafka_log() if live else None, history * 3_600, workspace)
     with listen(host, port) as listener:

@@ -8,13 +8,14 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import accumulate, groupby
 from typing import NoReturn
 
 from quorum.archive.lake.chain_elements import File, Manifest, digest_of, read_link
 from quorum.archive.lake.chains import Partition
 from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.archive.lake.layout import read_file, values_of
-from quorum.archive.lake.records import segments_of
+from quorum.archive.lake.records import BATCH_ROWS, segments_of
 from quorum.archive.lake.verify import file_fault, verify_partitions
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
@@ -126,7 +127,11 @@ class ClusterLake(LakeLog):
                 self._advance(len(records))
 
     def _segments(self, chain: Partition, manifests: Sequence[Manifest]) -> Iterator[list[KafkaRecord]]:
-        return (records for batch in segments_of(self._store, manifests, chain.moved) for _, records in batch)
+        """Yield each segment's records. A journal's have many entries each, so rows limit what is read at once."""
+        ends = accumulate(sum(file.rows for file in manifest.files) for manifest in manifests)
+        for _, group in groupby(zip(manifests, ends, strict=True), lambda each: each[1] // BATCH_ROWS):
+            for batch in segments_of(self._store, [manifest for manifest, _ in group], chain.moved):
+                yield from (records for _, records in batch)
 
 
 class EmbeddedLake(LakeLog):

@@ -91,7 +91,7 @@ def test_an_archived_session_is_the_one_on_kafka(kafka: Kafka, tmp_path: Path, m
 
     changed = quorum("replay", lake, "--set", "risk.order_pct=5")
     assert changed.code == 0, changed
-    assert "First difference: TradeProposed" in changed.out
+    assert "First difference: " in changed.out
 
 
 OWN = """

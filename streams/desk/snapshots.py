@@ -60,6 +60,7 @@ def restore(
 
     A book without a state resumes at its first entry. With `before`, states that resume at a later offset are skipped.
     So are the states of desks and strategies that do not belong to the journal. The topic is read once for all books.
+
     With `since_upgrade`, the state of the last upgrade counts even if it is later than `before`. Other software has
     decided until then, so those entries cannot be repeated.
     """
@@ -114,16 +115,20 @@ def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: i
     """
     if not seq:
         return True
-    partition, last = partition_of(book), None
-    for message in read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS)):
+    partition = partition_of(book)
+    if offset > bounds_of(kafka, [(JOURNAL, partition)], reached={(JOURNAL, partition): offset})[JOURNAL, partition][1]:
+        return False
+    earlier = reversed([*read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS), offset)])
+    last = next((each for message in earlier for each in reversed(heads_of(message)) if each.book == book), None)
+    if last and last.seq > seq:
+        return False
+    for message in read_back(kafka, JOURNAL, partition, offset):
         for entry in (each for each in heads_of(message) if each.book == book):
             if entry.seq > seq:
-                is_next = entry.seq == seq + 1 and (message.offset() or 0) >= offset
+                is_next = entry.seq == seq + 1
                 return is_next and (last.observed_at == observed_at if last else entry.observed_at >= observed_at)
             last = entry
-    is_last = last is None or (last.seq, last.observed_at) == (seq, observed_at)
-    place = JOURNAL, partition
-    return is_last and offset <= bounds_of(kafka, [place], reached={place: offset})[place][1]
+    return last is None or (last.seq, last.observed_at) == (seq, observed_at)
 
 
 def _offset_of(message: Message) -> int:

@@ -56,7 +56,7 @@ BUGS = {
     ),
     "misses-gap": Bug("desk", 0, "streams.desk.worker", "self._has_gaps(by_book)", "False"),
     "snapshot-ahead-of-state": Bug(
-        "desk", 23, "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"
+        "desk", 23, "streams.desk.worker", "saved, self._resume_at.get(name, 0)", "saved, self.offset or 0"
     ),
     "applies-redelivered-entry": Bug(
         "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"

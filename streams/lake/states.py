@@ -42,7 +42,7 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import MAX_OFFSET_DIGITS, PIECE, UPGRADE, is_in_journal
 from quorum.streams.kafka.reading import newest_position, read_journal, start_of_book
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import BY_BOOK, OFFSET
+from quorum.streams.kafka.wire import OFFSET, PARTITIONS_OF
 from quorum.streams.paper.account import PaperBook
 from quorum.streams.raw_records import read_head
 
@@ -77,7 +77,7 @@ class StateChoice:
     ) -> None:
         """`topics` are being restored from `chains`, even those that have none. All others count as complete."""
         self._kafka, self._store, self._topics = kafka, store, topics
-        self._chains = {x.topic: x for x in chains if x.partition == (partition if x.topic in BY_BOOK else 0)}
+        self._chains = {x.topic: x for x in chains if x.partition == (partition if PARTITIONS_OF[x.topic] > 1 else 0)}
         self._journaled = newest_position(kafka, partition).seqs if partition < PARTITIONS else {}
         self._states, self._left_out = cache(self._read_states), cache(self._find_left_out)
 

@@ -17,7 +17,17 @@ from quorum.replay.code_version import Software
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.topics import ACCOUNTS, FILLS, JOURNAL, PROGRESS, REQUESTS, SNAPSHOTS, TARGETS, TOPIC_OF
+from quorum.schemas.topics import (
+    ACCOUNTS,
+    FILLS,
+    JOURNAL,
+    PAPER_FILLS,
+    PROGRESS,
+    REQUESTS,
+    SNAPSHOTS,
+    TARGETS,
+    TOPIC_OF,
+)
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import PIECE
 from quorum.streams.desk.worker import DeskPartition
@@ -28,7 +38,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, OFFSET, Position, frame_headers, pack
+from quorum.streams.kafka.wire import OFFSET, Position, frame_headers, pack
 from quorum.streams.lake.restore import restore
 from quorum.streams.lake.segments import check_history
 from quorum.streams.ops.changes import change_request
@@ -50,6 +60,7 @@ class Life:
         self._book, host = write_live_book(folder / "alpha.yaml", BOOK), BookHost(BOOK)
         host.software = software or host.software
         account = PaperBook(BOOK, self._book)
+        self.topics[PAPER_FILLS].append(kafka_record(0, pause(0)))
         for minute, entries in enumerate(self._journal()):
             for event in (*host.feed(entries), host.processed()):
                 self._add(event)
@@ -60,7 +71,7 @@ class Life:
                 saved, account.seq, account.now = host.saved(), host.seq, host.now
                 self._add(replace(saved, state=saved.state[:100]), 2 * minute + 1)
                 self._add(replace(saved, state=saved.state[100:], key=f"{BOOK}{PIECE}1"), 2 * minute + 1)
-                self._add(account.saved(Offsets(journal=2 * minute + 1, progress=minute + 1)))
+                self._add(account.saved(Offsets(journal=2 * minute + 1, progress=minute + 1, fills=1)))
 
     def _journal(self) -> Iterator[list[Event]]:
         journal = Entries()
@@ -78,7 +89,7 @@ class Life:
     def archive(self, last_minutes: dict[str, int]) -> FolderStore:
         for topic, records in self.topics.items():
             kept = [each for each in records if minute_of(each) <= last_minutes.get(topic, MINUTES)]
-            Chain(self.store, topic, N if topic in BY_BOOK else 0).commit(0, kept[-1].offset + 1, kept)
+            Chain(self.store, topic, 0 if topic == "alerts" else N).commit(0, kept[-1].offset + 1, kept)
         return self.store
 
 

@@ -43,7 +43,7 @@ from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, read_back
 from quorum.streams.kafka.records import is_moved, read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.topic_rules import sentences
+from quorum.streams.kafka.topic_rules import explained
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import Place, places_of
 from quorum.streams.kafka_log import KafkaLog
@@ -181,8 +181,10 @@ def topic_problems(kafka: Kafka, known: Mapping[str, NoticeQueued]) -> list[Prob
         unsafe, unchecked = topic_check.check_topics(kafka)
     except KafkaError:  # the sentinel reports it
         return kept
+    # Without the command itself, which would not survive the defusing of links.
+    texts = [f"{fault}; `quorum status` shows how to correct it" for fault, _ in explained(unsafe)]
     # Named by their text, so that an open incident does not hide the same fault in one more topic.
-    found = [Problem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in sentences(unsafe)]
+    found = [Problem(f"topics/{crc32(text.encode()):08x}", "topic", "critical", text) for text in texts]
     return [*kept, *found, Problem("topics/unchecked", "topic", "warning", unchecked)] if unchecked else found
 
 

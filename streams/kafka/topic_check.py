@@ -21,7 +21,7 @@ from quorum.streams.kafka.cluster import ABSENT, DESCRIBE_TIMEOUT_S, HIDDEN, Clu
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import TOPIC, Right, denied
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.topic_rules import REPLICAS, Unsafe, sentences, too_few_replicas, unsafe_settings
+from quorum.streams.kafka.topic_rules import REPLICAS, Unsafe, explained, too_few_replicas, unsafe_settings
 from quorum.streams.kafka.wire import places_of
 from quorum.streams.monitoring import metrics
 from quorum.streams.supervision import Part, Turns
@@ -40,7 +40,7 @@ class Findings(NamedTuple):
 
     def lines(self) -> list[str]:
         """Return a sentence for each problem, with its remedy."""
-        return [*sentences(self.unsafe), *filter(None, [self.unchecked])]
+        return [*map("; ".join, explained(self.unsafe)), *filter(None, [self.unchecked])]
 
     def refuse(self, what: str) -> None:
         """Raise KafkaError if a setting is unsafe. `what` would have started."""

@@ -139,7 +139,7 @@ def too_few_replicas(topic: str, found: int, wanted: int) -> Unsafe:
     return Unsafe(topic, "replicas", str(found), str(wanted), "survives the loss of fewer brokers than planned")
 
 
-def sentences(findings: Iterable[Unsafe]) -> Iterator[str]:
+def explained(findings: Iterable[Unsafe]) -> Iterator[tuple[str, str]]:
     """Yield what is wrong and the command that corrects it. Topics with the same fault share a sentence."""
     groups: dict[Unsafe, list[str]] = defaultdict(list)
     for each in findings:
@@ -153,4 +153,4 @@ def sentences(findings: Iterable[Unsafe]) -> Iterator[str]:
         else:
             remedy = f"run `{alter} {quote(first)}`"
         subject = f"topic {first} and {len(others)} more have" if others else f"topic {first} has"
-        yield f"{subject} {setting}={found}, which {harm}; {remedy}"
+        yield f"{subject} {setting}={found}, which {harm}", remedy

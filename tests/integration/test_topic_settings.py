@@ -146,7 +146,7 @@ def test_a_change_under_a_running_book_is_alerted_and_its_kill_switch_survives_a
     with running(HttpReceiver()) as http, closing(Session(small, tmp_path, hasty)) as session:
 
         def alerts() -> list[str]:
-            return [each["text"] for each in http.bodies("/a") if "retention.ms" in each["text"]]
+            return [each["text"] for each in http.bodies("/a") if each["kind"] == "topic" and WEEK in each["text"]]
 
         monkeypatch.setenv("QUORUM_ALERT_A", f"{http.url}/a")
         session.books = [tmp_path / "old.yaml"]
@@ -154,7 +154,7 @@ def test_a_change_under_a_running_book_is_alerted_and_its_kill_switch_survives_a
         session.wait_for_clocks(book)
         alter(small, JOURNAL, "retention.ms", WEEK)
         session.wait_for("the alert", lambda: bool(alerts()))
-        assert "--add-config retention.ms=-1" in alerts()[0]
+        assert "for its whole life; `quorum status` shows how" in alerts()[0]
         session.stop(first)
 
         assert "the new book new cannot start" in quorum("books", "apply", tmp_path / "new.yaml", "--yes").err

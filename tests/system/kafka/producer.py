@@ -178,7 +178,9 @@ class AdminClient:
         return {at: SimpleNamespace(result=lambda at=at: SimpleNamespace(offset=found.result()[at])) for at in specs}
 
     def list_topics(self, timeout: float) -> SimpleNamespace:
-        return self._broker.request("metadata", lambda: SimpleNamespace(cluster_id="simulated", brokers=[1]), timeout)
+        topics = {name: SimpleNamespace(partitions=partitions) for name, partitions in self._broker.topics.items()}
+        found = SimpleNamespace(cluster_id="simulated", topics=topics, brokers=[1])
+        return self._broker.request("metadata", lambda: found, timeout)
 
     def describe_topics(self, topics: TopicCollection, request_timeout: float) -> dict[str, Future]:
         """Answer at once, and without errors: the cluster has no access control."""

@@ -18,6 +18,7 @@ from confluent_kafka.admin import OffsetSpec
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.topics import PAPER_FILLS
 from quorum.streams.kafka.cluster import Cluster
+from quorum.streams.kafka.failover import listed_offset
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, Place
 from quorum.streams.monitoring.metrics import BLOCKED
@@ -122,5 +123,5 @@ class TransactionWatch:
         offsets = {}
         for at, answer in answers.items():
             with suppress(KafkaException):
-                offsets[at.topic.removeprefix(self._kafka.namespace), at.partition] = answer.result().offset
+                offsets[at.topic.removeprefix(self._kafka.namespace), at.partition] = listed_offset(answer)
         return offsets

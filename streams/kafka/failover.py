@@ -9,10 +9,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextlib import suppress
 from typing import TypeVar
 
-from confluent_kafka import KafkaException
+from confluent_kafka import OFFSET_INVALID, KafkaException, TopicPartition
+from confluent_kafka import KafkaError as Code
+from confluent_kafka.admin import ListOffsetsResultInfo
 
 FAILOVER_S = 30.0
 """Seconds that a cluster gets to replace a broker. If that was the controller, an election comes first."""
@@ -33,6 +36,25 @@ _PASSING = frozenset(
 _UNKNOWN = frozenset({"UNKNOWN_TOPIC_OR_PART", "_UNKNOWN_TOPIC", "_UNKNOWN_PARTITION", "_NOENT"})
 """Errors for a topic that does not exist, or that one broker has not heard of yet."""
 T = TypeVar("T")
+
+
+def listed_offset(answer: Future[ListOffsetsResultInfo]) -> int:
+    """Return the offset in an answer to `list_offsets`. Raises KafkaException.
+
+    If one leader is silent, librdkafka drops the error and reports the offset -1001, which looks like an emptied topic.
+    """
+    offset: int = answer.result().offset
+    if offset == OFFSET_INVALID:
+        raise KafkaException(Code(Code.REQUEST_TIMED_OUT, "a partition's leader is silent"))
+    return offset
+
+
+def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
+    """Return a consumer's answers. Raise KafkaException if one has failed: it would seem to have no offset."""
+    for each in answers:
+        if each.error is not None:
+            raise KafkaException(each.error)
+    return answers
 
 
 def persist(request: Callable[[float], T], refresh: Callable[[float], int], timeout_s: float, *also: str) -> T:

@@ -17,6 +17,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic
+from quorum.streams.kafka.failover import listed_offset
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import FOLLOWED, PARTITIONS_OF, Place
@@ -68,7 +69,7 @@ def bounds_of(
     def ends(spec: OffsetSpec, wait_s: float) -> dict[TopicPartition, int]:
         specs = dict.fromkeys(requested.values(), spec)
         answers = cluster.admin.list_offsets(specs, isolation_level=level, request_timeout=wait_s)
-        return {at: answer.result().offset for at, answer in answers.items()}
+        return {at: listed_offset(answer) for at, answer in answers.items()}
 
     def both(wait_s: float) -> dict[Place, tuple[int, int]]:
         low, high = ends(OffsetSpec.earliest(), wait_s), ends(OffsetSpec.latest(), wait_s)  # type: ignore[no-untyped-call]

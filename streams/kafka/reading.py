@@ -17,7 +17,7 @@ from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.kafka.cluster import TopicWatch, wait_until
-from quorum.streams.kafka.failover import persist
+from quorum.streams.kafka.failover import persist, without_errors
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import entries_of, heads_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -173,13 +173,15 @@ class Reader:
     def offsets_at(self, times_ms: Mapping[Place, int]) -> dict[Place, int]:
         """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
         queries, namespace = self._partitions(times_ms), self._kafka.namespace
-        found = self._ask(lambda wait_s: self.client.offsets_for_times(queries, wait_s)) if queries else []
+        found = (
+            self._ask(lambda wait_s: without_errors(self.client.offsets_for_times(queries, wait_s))) if queries else []
+        )
         return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
 
     def committed(self, places: Iterable[Place]) -> dict[Place, TopicPartition]:
         """Return the group's offsets, with their notes. Raises KafkaException."""
         queries = self._partitions(dict.fromkeys(places, OFFSET_INVALID))
-        found = self._ask(lambda wait_s: self.client.committed(queries, wait_s))
+        found = self._ask(lambda wait_s: without_errors(self.client.committed(queries, wait_s)))
         return {(each.topic.removeprefix(self._kafka.namespace), each.partition): each for each in found}
 
     def _ask(self, request: Callable[[float], T]) -> T:

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from types import SimpleNamespace
 
 import pytest
+from confluent_kafka import OFFSET_INVALID, KafkaException
 from confluent_kafka import KafkaError as Code
-from confluent_kafka import KafkaException
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
@@ -15,6 +15,7 @@ from quorum.schemas.topics import FILLS, JOURNAL, TOPICS
 from quorum.streams.journal.inputs import Inputs
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.failover import persist
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back, read_journal
 from quorum.streams.kafka.settings import partition_of
 from tests.system.kafka.broker import Broker
@@ -77,6 +78,16 @@ def test_a_topic_counts_as_replaced_only_if_it_stays_short(
         assert inputs.position[0] == resumes_at
 
     run(broker, resume)
+
+
+def test_the_offset_that_stands_for_a_silent_leader_is_no_end(broker: Broker, monkeypatch: pytest.MonkeyPatch) -> None:
+    until = broker.kernel.after(20)
+    monkeypatch.setattr(broker.topics[FILLS][0], "end", lambda **_: OFFSET_INVALID if broker.kernel.now < until else 5)
+
+    def ask() -> None:
+        assert bounds_of(KAFKA, [(FILLS, 0)]) == {(FILLS, 0): (0, 5)}
+
+    run(broker, ask)
 
 
 def test_reading_goes_past_the_early_end_that_a_new_leader_shows(

@@ -24,57 +24,57 @@ validation:
 
 nav:
   - Home: index.md
-  - Tutorial: tutorial.md
+  - Tutorial: tutorials/first-backtest.md
   - How-to guides:
       - Backtest:
-          - books.md
-          - strategies.md
-          - columns.md
-          - porting.md
-          - portfolios.md
-          - timing.md
-          - comparing.md
-          - explaining.md
-          - experiments.md
-          - python.md
-          - frames.md
-          - machine-learning.md
+          - guides/books.md
+          - guides/strategies.md
+          - guides/columns.md
+          - guides/porting.md
+          - guides/portfolios.md
+          - guides/timing.md
+          - guides/comparing.md
+          - guides/explaining.md
+          - guides/experiments.md
+          - guides/python.md
+          - guides/frames.md
+          - guides/machine-learning.md
       - Data:
-          - data.md
-          - instruments.md
-          - corporate-actions.md
-          - producing.md
-          - feeds.md
-          - lake.md
-          - sql.md
-          - duckdb.md
+          - guides/data.md
+          - guides/instruments.md
+          - guides/corporate-actions.md
+          - guides/producing.md
+          - guides/feeds.md
+          - guides/lake.md
+          - guides/sql.md
+          - guides/duckdb.md
       - Models:
-          - ticker.md
-          - models.md
-          - questions.md
-          - prompts.md
-          - documents.md
-          - arena.md
-          - training.md
+          - guides/ticker.md
+          - guides/models.md
+          - guides/questions.md
+          - guides/prompts.md
+          - guides/documents.md
+          - guides/arena.md
+          - guides/training.md
       - Live:
-          - paper.md
-          - server.md
-          - phone.md
-          - months.md
-          - live.md
-          - compose.md
-          - control.md
-          - venues.md
-          - first-live-day.md
-          - targets.md
-          - executing.md
-          - ui.md
+          - guides/paper.md
+          - guides/server.md
+          - guides/phone.md
+          - explanation/months.md
+          - guides/live.md
+          - guides/compose.md
+          - guides/control.md
+          - guides/venues.md
+          - guides/first-live-day.md
+          - guides/targets.md
+          - guides/executing.md
+          - guides/ui.md
       - Operations:
-          - operations.md
-          - security.md
-          - own-cluster.md
-          - deploying.md
-          - releasing.md
+          - guides/operations.md
+          - guides/security.md
+          - guides/own-cluster.md
+          - guides/deploying.md
+          - guides/releasing.md
       - Runbook:
           - runbook/README.md
           - runbook/stopped-book.md
@@ -94,35 +94,35 @@ nav:
           - runbook/model-outage.md
           - runbook/budget.md
   - Reference:
-      - glossary.md
-      - commands.md
-      - settings.md
-      - events.md
-      - risk.md
-      - orders.md
-      - calendars.md
-      - series.md
-      - history.md
-      - universes.md
-      - indicators.md
-      - voters.md
-      - agents.md
-      - simulated-exchange.md
-      - order-books.md
-      - currencies.md
-      - metrics.md
-      - api.md
+      - reference/glossary.md
+      - reference/commands.md
+      - reference/settings.md
+      - reference/events.md
+      - reference/risk.md
+      - reference/orders.md
+      - reference/calendars.md
+      - guides/series.md
+      - guides/history.md
+      - guides/universes.md
+      - reference/indicators.md
+      - guides/voters.md
+      - guides/agents.md
+      - reference/simulated-exchange.md
+      - guides/order-books.md
+      - reference/currencies.md
+      - reference/metrics.md
+      - reference/api.md
   - Explanation:
-      - architecture.md
-      - audit.md
-      - voting.md
-      - defences.md
-      - lessons.md
-      - executor.md
+      - explanation/architecture.md
+      - guides/audit.md
+      - explanation/voting.md
+      - explanation/defences.md
+      - explanation/lessons.md
+      - explanation/executor.md
       - faust.md
-      - faults.md
-      - aws-services.md
-      - results.md
+      - explanation/faults.md
+      - explanation/aws-services.md
+      - explanation/results.md
       - Decisions:
           - decisions/0001-dependencies.md
           - decisions/0002-exact-arithmetic.md

@@ -1,7 +1,7 @@
 """Keeps the accounts: cash, positions at average cost, realized PnL and fees. All amounts are exact decimals.
 
 In each currency, cash equals starting cash + realized PnL - fees - the cost of the open positions, to the last digit.
-A position that was bought with exchanged cash has its cost in the book's currency; see docs/currencies.md.
+A position that was bought with exchanged cash has its cost in the book's currency; see docs/reference/currencies.md.
 """
 
 from __future__ import annotations

@@ -89,7 +89,7 @@ def _main() -> None:
     parser = argparse.ArgumentParser(description="Time starting work in the web UI, and a long list of runs.")
     parser.add_argument("prices", type=Path, metavar="CSV", help="bars that `quorum import` reads without options")
     parser.add_argument(
-        "--pictures", type=Path, metavar="FOLDER", help="take the screenshots of docs/ui.md instead of the list"
+        "--pictures", type=Path, metavar="FOLDER", help="take the screenshots of docs/guides/ui.md instead of the list"
     )
     arguments = parser.parse_args()
     with TemporaryDirectory() as folder, chromium() as browser:

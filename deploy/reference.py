@@ -40,9 +40,9 @@ def documents() -> dict[str, str]:
     book = book_schema(setting_docs())
     return {
         "book.schema.json": json_text(book),
-        "commands.md": _text(_commands_page()),
-        "events.md": _text(_events_page(events)),
-        "settings.md": _text(_settings_page(book)),
+        "reference/commands.md": _text(_commands_page()),
+        "reference/events.md": _text(_events_page(events)),
+        "reference/settings.md": _text(_settings_page(book)),
         **{f"schemas/{name}.json": json_text(schema) for name, schema in events.items()},
     }
 
@@ -101,7 +101,7 @@ An error is one sentence on standard error. A run that fails or is interrupted l
 - `3`: Kafka does not answer, or rejects a record.
 - `4`: your strategy or risk file failed in a replay, or the desk failed and the book stopped. For the desk,
   `alerts.jsonl` names the event, and an audit fails at the same one.
-- `5`, `6`, `7`: a command to a live book is [not yet in full effect](control.md#exit-codes).
+- `5`, `6`, `7`: a command to a live book is [not yet in full effect](../guides/control.md#exit-codes).
 - `8`: another executor has taken over the account. Do not restart this one.
 - `70`: a part of the process crashed or hung. The log has the traceback.
 - `130`: interrupted by Ctrl-C. The result is marked as partial."""
@@ -158,7 +158,7 @@ def _prose(text: str) -> str:
     parts = text.split("`")
     for n in range(0, len(parts), 2):
         plain = re.sub(r"--[a-z][a-z-]*|QUORUM_[A-Z_]*\*?", r"`\g<0>`", parts[n])
-        parts[n] = re.sub(r"docs/([\w/-]+\.md)", r"[\1](\1)", plain)
+        parts[n] = re.sub(r"docs/([\w/-]+\.md)", r"[\1](../\1)", plain)
     return "`".join(parts)
 
 
@@ -171,7 +171,7 @@ EVENTS = f"""\
 
 An event is one JSON object in UTF-8, at most {MAX_RECORD_BYTES:,} bytes long. Its `type` is its name. It is refused if
 it has an unknown field, NaN, infinity, a repeated name, or an `observed_at` more than {MAX_CLOCK_SKEW_NS / 1e6:,.0f} ms
-before its `occurred_at`. [Producing events](producing.md) shows how to write and validate them.
+before its `occurred_at`. [Producing events](../guides/producing.md) shows how to write and validate them.
 
 Each event's name links to its JSON Schema, which has the exact bounds of every field. On this page:
 
@@ -187,7 +187,7 @@ Each event's name links to its JSON Schema, which has the exact bounds of every 
 - `type[]` is a list, and `type{{}}` a map from names to that type.
 - A field marked `?` may be left out. It is then zero, false, empty or null, unless a default is given.
 
-Each [role](security.md) has its own rights to topics. The archiver, operators and viewers read all of them."""
+Each [role](../guides/security.md) has its own rights to topics. The archiver, operators and viewers read all of them."""
 
 
 def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
@@ -203,7 +203,7 @@ def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
             }[home]
             continue
         for name in (kind.__name__ for kind in topic.events):
-            yield f"### [{name}](schemas/{name}.json)"
+            yield f"### [{name}](../schemas/{name}.json)"
             own = [each for each in events[name]["properties"] if each not in envelope]
             yield from (events[name]["description"], _fields(events[name], own))
     yield from ("## Parts", "Records inside events.")

@@ -76,7 +76,7 @@ def follow(clone: Path, page: str) -> dict[str, str]:
 
 
 def test_the_tutorial(clone: Path) -> None:
-    assert len(follow(clone, "docs/tutorial.md")) > 5
+    assert len(follow(clone, "docs/tutorials/first-backtest.md")) > 5
     orders = clone / "runs" / "first" / "log" / "orders.jsonl"
     orders.write_text(orders.read_text().replace('"quantity":"', '"quantity":"1', 1))
     assert "orders.jsonl" in shell(clone, "quorum audit runs/first").communicate()[0]

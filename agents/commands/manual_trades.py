@@ -2,7 +2,7 @@
 
 A request is judged as a whole, so a reversal that is denied or has to wait closes nothing. The goal is the operator's
 until its orders have ended and its position is closed. The side that the strategy would enter then waits for a new
-signal. See docs/control.md.
+signal. See docs/guides/control.md.
 """
 
 from __future__ import annotations

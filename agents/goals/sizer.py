@@ -1,4 +1,4 @@
-"""Turns the sizes of a goal's entries into quantities. docs/risk.md has the formulas.
+"""Turns the sizes of a goal's entries into quantities. docs/reference/risk.md has the formulas.
 
 Only the increase is sized, at the price at which it will trade. What is already held counts as the size that it was
 bought for, so a change of price alone never causes a trade.

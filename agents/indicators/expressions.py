@@ -31,7 +31,7 @@ def _value(node: ast.expr) -> Any:
             return value
         case ast.Name(id=name):
             if not isinstance(found := getattr(indicators, name, None), Definition | Series):
-                raise TypeError(f"there is no indicator `{name}`; see docs/indicators.md")
+                raise TypeError(f"there is no indicator `{name}`; see docs/reference/indicators.md")
             return found
         case ast.Attribute(value=inner, attr=name) if isinstance(series := _value(inner), Series):
             return getattr(series, name) if name in ("every", "of") else Series("field", (series, name))

@@ -1,4 +1,4 @@
-"""The pre-trade checks that no smaller size would pass, and their table. docs/risk.md explains each."""
+"""The pre-trade checks that no smaller size would pass, and their table. docs/reference/risk.md explains each."""
 
 from __future__ import annotations
 

@@ -66,7 +66,7 @@ class TelegramBot:
         """Raises SecretError if the token is missing or malformed, and ProxyError if the proxy is."""
         self._variable, self._token = variable, secret_in(variable)
         if not re.fullmatch(r"\d+:[\w-]+", self._token, re.ASCII):
-            raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/phone.md")
+            raise SecretError(f"{variable} must contain the token that @BotFather gave you; see docs/guides/phone.md")
         self._api = url_in(API_ENV).rstrip("/") if VARIABLES.get(API_ENV) else "https://api.telegram.org"
         self._tls, self._proxy = ssl.create_default_context(), proxy_for(self._api)
         self._offset = self._drained_at = 0

@@ -126,7 +126,7 @@ def _yahoo_tickers(settings: IbFeed) -> tuple[dict[str, str], dict[str, str]]:
         if contract.type != "stock":
             continue
         if contract.currency != "USD" or contract.exchange not in US_EXCHANGES:
-            reasons[key] = "it is not a US stock; list them as docs/corporate-actions.md shows"
+            reasons[key] = "it is not a US stock; list them as docs/guides/corporate-actions.md shows"
         elif not find_spec("yfinance"):
             reasons[key] = not_installed("yfinance", "stocks")
         else:

@@ -90,7 +90,7 @@ class Run(Displayed):
 
     @cached_property
     def metrics(self) -> Metrics:
-        """The measures of docs/metrics.md: `run.metrics["sharpe"]`."""
+        """The measures of docs/reference/metrics.md: `run.metrics["sharpe"]`."""
         return Metrics.beside(METRICS, book=self.summary.metrics, buy_and_hold=self.summary.buy_and_hold)
 
     @cached_property
@@ -149,12 +149,12 @@ class Run(Displayed):
 
     @cached_property
     def attribution(self) -> Table:
-        """The profit by source, model, instrument, regime, side, holding time and hour; see docs/explaining.md."""
+        """The profit by source, model, instrument, regime, side, holding time and hour; see docs/guides/explaining.md."""
         tables = attribute(self._results).by
         return Table.of(PARTS, [(by, part) for by, parts in tables.items() for part in parts])
 
     def frictions(self, archive: Location | None = None) -> Table:
-        """Replay the run up to 8 times, and return what each friction took or added; see docs/explaining.md.
+        """Replay the run up to 8 times, and return what each friction took or added; see docs/guides/explaining.md.
 
         The `step` of a row is idea (no frictions), lots, fees, slippage, delay, limits, breakers or votes. `change_pct`
         adds up to the run's return and `change` to its profit; `return_pct` is the return so far. `archive` names the
@@ -165,7 +165,7 @@ class Run(Displayed):
         return friction_table(self._finished(), archive)
 
     def earnings(self, workers: int = 1) -> Table:
-        """Replay every coalition of voters, and return what each voter earned; see docs/explaining.md."""
+        """Replay every coalition of voters, and return what each voter earned; see docs/guides/explaining.md."""
         return Table.of(VOTERS, earnings_of(self._finished(), workers=workers).rows)
 
     def plot(self, instrument: str | None = None) -> Figure:

@@ -188,7 +188,7 @@ class Store:
         for path, inode in self._owned.items():
             if not path.exists() or path.stat().st_ino != inode:
                 raise ReplacedError(
-                    f"{path} was deleted or replaced, so the book has stopped; see docs/paper.md#the-log"
+                    f"{path} was deleted or replaced, so the book has stopped; see docs/guides/paper.md#the-log"
                 )
         self._checked_at = now
 

@@ -110,7 +110,7 @@ def _confirm(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Futur
     meanings = {"TOPIC_AUTHORIZATION_FAILED": denial, "TOPIC_ALREADY_EXISTS": "", "UNKNOWN_TOPIC_OR_PART": ""}
     if verb == "create" and isinstance(error := answer.exception(), KafkaException):
         refused = f"Kafka at {kafka.bootstrap} did not create topic {name}: {error.args[0].str().rstrip('.')}"
-        by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/own-cluster.md)"
+        by_hand = "or have the topics created from `quorum ops acl --print-topics` (docs/guides/own-cluster.md)"
         limits = f"{refused}; set {ENVIRONMENT}MAX_MESSAGE_BYTES, _REPLICAS or _RETENTION_DAYS to what it allows"
         meanings |= {
             "TOPIC_AUTHORIZATION_FAILED": f"{denial}, {by_hand}",

@@ -46,7 +46,9 @@ class Findings(NamedTuple):
         """Raise KafkaError if a setting is unsafe. `what` would have started."""
         if self.unsafe:
             reasons = ". Also, ".join(self.lines())
-            raise KafkaError(f"{what} cannot start on topics that can lose records (docs/own-cluster.md): {reasons}")
+            raise KafkaError(
+                f"{what} cannot start on topics that can lose records (docs/guides/own-cluster.md): {reasons}"
+            )
 
 
 def wanted_replicas(kafka: Kafka, brokers: int) -> int:

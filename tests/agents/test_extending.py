@@ -111,5 +111,5 @@ def read_the_reference() -> None:
     assert "fee" in breakers["actions"]["propertyNames"]["enum"]
     for setting in (breakers["max_fee"], exits["close_at_atr"]):
         assert setting["minimum"] > 0
-        assert setting["description"] in pages["settings.md"]
-    assert "| `fee` | `max_fee` | instrument | stop | cooldown |" in pages["settings.md"]
+        assert setting["description"] in pages["reference/settings.md"]
+    assert "| `fee` | `max_fee` | instrument | stop | cooldown |" in pages["reference/settings.md"]

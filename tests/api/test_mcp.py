@@ -34,7 +34,7 @@ from tests.api.serving import Server
 from tests.cli.commands import ROOT, refusal
 from tests.patience import PATIENCE_S
 
-DOCS = (ROOT / "docs" / "api.md").read_text()
+DOCS = (ROOT / "docs" / "reference/api.md").read_text()
 
 
 @pytest.mark.slow

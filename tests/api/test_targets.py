@@ -30,7 +30,7 @@ from tests.patience import wait_for
 
 pytestmark = pytest.mark.slow
 T = TypeVar("T")
-PAGE = (Path(__file__).parents[2] / "docs" / "targets.md").read_text("utf-8")
+PAGE = (Path(__file__).parents[2] / "docs" / "guides/targets.md").read_text("utf-8")
 BLOCKS = dict(re.findall(r"```(\w+)\n(.*?)```", PAGE, re.DOTALL))
 BOOK = msgspec.convert(yaml.safe_load(BLOCKS["yaml"]), Book)
 COIN = BOOK.instruments[0].id

@@ -88,7 +88,9 @@ def test_every_command_line_exists() -> None:
         f"{path.relative_to(ROOT)}: {line}" for path in files for text in texts_of(path) for line in mistakes(text)
     ]
     wrong += [line for advice in GUESSES.values() for line in mistakes(advice)]
-    assert {ROOT / "README.md", ROOT / "docs" / "commands.md", ROOT / "quorum" / "cli" / "main.py"} <= set(files)
+    assert {ROOT / "README.md", ROOT / "docs" / "reference/commands.md", ROOT / "quorum" / "cli" / "main.py"} <= set(
+        files
+    )
     assert not wrong, "\n".join(sorted(wrong))
 
 

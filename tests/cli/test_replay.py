@@ -350,7 +350,7 @@ def test_a_damaged_archive_file_is_reported_with_row_and_remedy(
 def test_every_exit_code_is_documented() -> None:
     kinds = [kind for kind in vars(errors).values() if isinstance(kind, type) and issubclass(kind, errors.QuorumError)]
     codes = {0, 130, CRASHED, *(kind.exit_code for kind in kinds)}
-    listed = re.findall(r"^- `(\d+)`: ", (ROOT / "docs" / "commands.md").read_text("utf-8"), re.MULTILINE)
+    listed = re.findall(r"^- `(\d+)`: ", (ROOT / "docs" / "reference/commands.md").read_text("utf-8"), re.MULTILINE)
     assert set(map(int, listed)) == codes
 
 

@@ -119,12 +119,12 @@ def test_a_secret_in_place_of_a_setting_is_not_repeated(tmp_path: Path) -> None:
 
 
 def test_the_manual_explains_every_kind() -> None:
-    manual = (EXAMPLES.parent / "docs" / "operations.md").read_text("utf-8")
+    manual = (EXAMPLES.parent / "docs" / "guides/operations.md").read_text("utf-8")
     assert [kind for kind in KINDS if f"| `{kind}` |" not in manual] == []
 
 
 def test_the_manual_has_a_complete_file_with_every_kind_of_channel(tmp_path: Path) -> None:
-    manual = (EXAMPLES.parent / "docs" / "operations.md").read_text("utf-8")
+    manual = (EXAMPLES.parent / "docs" / "guides/operations.md").read_text("utf-8")
     example = manual.partition("## Channels")[2].partition("```yaml\n")[2].partition("```")[0]
     (tmp_path / "alerts.yaml").write_text(example, "utf-8")
     channels = load_routes(tmp_path / "alerts.yaml").channels.values()

@@ -23,13 +23,13 @@ def test_changed_missing_and_surplus_files_are_found_and_mended(tmp_path: Path) 
     changed, surplus = tmp_path / "schemas" / "BarClosed.json", tmp_path / "schemas" / "BarOpened.json"
     changed.write_text("{}")
     surplus.write_text("{}")
-    assert {changed, surplus, tmp_path / "events.md"} <= stale(tmp_path).keys()
+    assert {changed, surplus, tmp_path / "reference/events.md"} <= stale(tmp_path).keys()
     rewrite(tmp_path)
     assert (stale(tmp_path), surplus.exists()) == ({}, False)
 
 
 def test_every_event_is_listed_under_its_topic_with_its_fields() -> None:
-    page = (DOCS / "events.md").read_text("utf-8")
+    page = (DOCS / "reference/events.md").read_text("utf-8")
     for kind, topic in TOPIC_OF.items():
         section = page.partition(f"\n## Topic `{topic}`\n")[2].partition("\n## ")[0]
         _, found, rest = section.partition(f"\n### [{kind.__name__}]")

@@ -1,4 +1,4 @@
-"""Live trading with everyday trouble differs from its backtest only for named causes. See docs/months.md."""
+"""Live trading with everyday trouble differs from its backtest only for named causes. See docs/explanation/months.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-# docs/deploying.md explains how to install and upgrade.
+# docs/guides/deploying.md explains how to install and upgrade.
 
 # REPOSITORY@sha256:DIGEST. With a tag, a restart could upgrade one role and not the others.
 image: ""
@@ -12,7 +12,7 @@ kafka:
   # With OAUTHBEARER, username and password are the client's id and secret. AWS_MSK_IAM needs no Secret, but an IAM role
   # for each service account.
   saslMechanism: SCRAM-SHA-512
-  # docs/own-cluster.md explains these. Empty or 0: the default.
+  # docs/guides/own-cluster.md explains these. Empty or 0: the default.
   oauthUrl: ""
   oauthScope: ""
   oauthExtensions: ""

@@ -30,7 +30,10 @@ def document(app: FastAPI) -> dict[str, Any]:
         [*RETURNED, Problem], ref_template="#/components/schemas/{name}"
     )
     if event := structs.get("Event"):  # stands for any of its subclasses
-        event["properties"]["type"] = {"type": "string", "description": "docs/events.md lists each type's fields."}
+        event["properties"]["type"] = {
+            "type": "string",
+            "description": "docs/reference/events.md lists each type's fields.",
+        }
         event.pop("additionalProperties", None)
     for operation in (operation for path in described["paths"].values() for operation in path.values()):
         responses = operation["responses"]

@@ -79,7 +79,7 @@ _sending["openapi_extra"]["requestBody"] = {"required": True, "content": {"appli
 async def send_events(
     request: Request, sources: Served, caller: Caller, sender: Annotated[Sender, held("sender")]
 ) -> Json:
-    """Send a JSON array of events, in the format of docs/events.md, to the live books that read them.
+    """Send a JSON array of events, in the format of docs/reference/events.md, to the live books that read them.
 
     Market data and texts need the scope `publish`. An executor's answers need `execute`, and an account of kind `own`.
     If one event is refused, none is stored. After any other failure, send the same events again.

@@ -55,12 +55,12 @@ def new(
     A book with voters gets limits and breakers, and does not short spot. A rule that trades alone gets none.
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
-    The folder then counts as yours: its Python files run with your keys, without a question. See docs/security.md.
+    The folder then counts as yours: its Python files run with your keys, without a question. See docs/guides/security.md.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
     With --ticker, it downloads daily prices, news and statements into archives/BOOK, and the models' vote decides.
-    No model is called yet. See docs/ticker.md.
+    No model is called yet. See docs/guides/ticker.md.
 
     Example: quorum new nvda.yaml --ticker NVDA --from 2025-01-01 --model anthropic:claude-haiku-4-5
 

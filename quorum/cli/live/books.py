@@ -158,7 +158,7 @@ def backup(
 ) -> None:
     """Copy the whole log of `quorum paper` while it runs.
 
-    To restore it, copy the backup to the place of the book's folder. See docs/server.md.
+    To restore it, copy the backup to the place of the book's folder. See docs/guides/server.md.
 
     Example: quorum books backup btc --out /mnt/backup/btc
     """
@@ -167,7 +167,9 @@ def backup(
 
     store = EmbeddedLog.of(book).store
     if not store.exists:
-        raise QuorumError(f"{store.folder} has no log of `quorum paper`; check the name, or see docs/lake.md for Kafka")
+        raise QuorumError(
+            f"{store.folder} has no log of `quorum paper`; check the name, or see docs/guides/lake.md for Kafka"
+        )
     with closing(store):
         back_up(store, out)
     say(f"{out}: a complete backup of {book}; to restore it, stop the book and put a copy in place of {store.folder}")

@@ -100,7 +100,7 @@ def limits(
 ) -> None:
     """Change risk limits; the log records who did it and why.
 
-    A limit can be tightened, and loosened as far as the book allows (docs/books.md). For breakers, `rag` and all
+    A limit can be tightened, and loosened as far as the book allows (docs/guides/books.md). For breakers, `rag` and all
     other settings, use `quorum books apply`. Exit codes: those of `pause`.
 
     Example: quorum control limits my order_pct=5 --reason "thin holiday market"
@@ -145,7 +145,7 @@ def trade(
 
     An entry needs `risk.manual_trades: true`, and all limits apply. The strategy leaves the position alone, and
     trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
-    waiting for confirmation, not filled. `quorum control decline` takes the request back. See docs/control.md.
+    waiting for confirmation, not filled. `quorum control decline` takes the request back. See docs/guides/control.md.
 
     `auto` lets the strategy enter again without a new signal, also after a stop.
 
@@ -248,7 +248,7 @@ def learn(
     Exit codes: those of `pause`.
 
     A BOOK.yaml is backtested first, and a run is read from its log. Neither needs Kafka or changes anything: lessons
-    are printed as settings to paste. See docs/lessons.md.
+    are printed as settings to paste. See docs/explanation/lessons.md.
 
     \b
     Examples:

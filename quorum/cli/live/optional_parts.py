@@ -36,11 +36,11 @@ def add_feeds(
         given |= process.opened.enter_context(continued_market(books, ids, past))
     plan = FeedPlan(given, url)
     if lacking := plan.check(books, process.registry.books):
-        tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/paper.md)")
+        tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/guides/paper.md)")
     planned = plan.feeds(books)
     for book in books:
         for name in lacking_depth(book, planned):
-            tell(f"{book.name} reads depth, but the feed {name} has none; see docs/order-books.md")
+            tell(f"{book.name} reads depth, but the feed {name} has none; see docs/guides/order-books.md")
     process.add_feeds(books, plan, moved_from)
 
 

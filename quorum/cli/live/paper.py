@@ -60,7 +60,7 @@ def paper(
 
     Runs until Ctrl-C. The log is in ~/.local/state/quorum/paper/NAME, or below QUORUM_PAPER_DIR, and the same command
     continues from it, also after a crash. If the file has changed, the command shows what would change, and asks.
-    `quorum status`, `control`, `books` and `why` work from another terminal. See docs/paper.md.
+    `quorum status`, `control`, `books` and `why` work from another terminal. See docs/guides/paper.md.
 
     Example: quorum paper examples/live.yaml
 

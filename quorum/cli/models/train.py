@@ -322,7 +322,7 @@ def boost(
 
     The later half of the data is cut into test periods. Each gets a model that knows only earlier outcomes, and a
     backtest with the book's costs and limits trades them in turn, without votes. A last model learns from all data.
-    To use other features, edit boost.py in the folder and train again. See docs/machine-learning.md.
+    To use other features, edit boost.py in the folder and train again. See docs/guides/machine-learning.md.
 
     Example: quorum models train boost btc.yaml --out models/boost --horizon 24
     """

@@ -34,7 +34,7 @@ def acl(
     Shows the topics and ACLs that are missing (+) and the ACLs that are surplus (-). Run --apply as the cluster's
     administrator; it never touches an ACL that reaches beyond Quorum's own topics, groups and transactional IDs.
     --print, --table and --print-topics need no connection, and are for clusters that are managed elsewhere
-    (docs/own-cluster.md).
+    (docs/guides/own-cluster.md).
 
     Exit codes: 0 no differences, or applied; 1 differences; 3 the cluster does not reveal its ACLs.
 

@@ -17,7 +17,7 @@ from quorum.display.choices import one_of
 from quorum.schemas.errors import FileAccess, QuorumError
 
 PAIR_S = 300
-PAIRED = """# See docs/phone.md. The bot's token stays in the variable {variable}.
+PAIRED = """# See docs/guides/phone.md. The bot's token stays in the variable {variable}.
 channels:
   phone:
     kind: telegram
@@ -41,7 +41,7 @@ def alerts(
     """Show where each kind of alert would go now, test the channels, or pair a phone.
 
     Needs no Kafka, and secrets only for --test and --pair. A test ignores quiet hours, and exits with 1 if a channel
-    fails. In PagerDuty it opens an incident, which you must resolve. See docs/operations.md and docs/phone.md.
+    fails. In PagerDuty it opens an incident, which you must resolve. See docs/guides/operations.md and docs/guides/phone.md.
 
     \b
     Examples:

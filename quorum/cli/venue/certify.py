@@ -31,7 +31,10 @@ def list_venues() -> None:
         name = exchange or kind.replace("ccxt", "other ccxt")
         rows.append((name, each.markets, each.stops, each.testnet or "none", each.evidence or "UNVERIFIED"))
     print_columns(rows)
-    say("", "No adapter has ever met its real venue or testnet. Run `quorum venue certify`, and see docs/venues.md.")
+    say(
+        "",
+        "No adapter has ever met its real venue or testnet. Run `quorum venue certify`, and see docs/guides/venues.md.",
+    )
 
 
 def certify(

@@ -27,11 +27,13 @@ CannotWithdraw = Annotated[
 def chosen(book: Book, venue: str) -> str:
     """Return the venue that was named, or the book's only one. Raises BookError."""
     if not book.accounts:
-        raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/venues.md")
+        raise BookError(f"{book.name} has no `accounts`, so it trades on paper; see docs/guides/venues.md")
     if not venue and len(book.accounts) == 1:
         venue = min(book.accounts)
     if venue not in book.accounts:
         raise BookError(f"--venue must name one of the accounts of {book.name}: {', '.join(book.accounts)}")
     if book.accounts[venue].kind == "own":
-        raise BookError(f"accounts.{venue} is of kind own, so only your executor can open it; see docs/executing.md")
+        raise BookError(
+            f"accounts.{venue} is of kind own, so only your executor can open it; see docs/guides/executing.md"
+        )
     return venue

@@ -1,7 +1,7 @@
 """Standard performance measures of a run, each with its formula, its source and the cases in which it has no value.
 
 Sums have a fixed order and results are rounded to 6 decimals, so every machine prints the same figures. A measure
-without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/metrics.md`.
+without a value is None, never NaN or infinity. Run as a module, this prints the tables of `docs/reference/metrics.md`.
 """
 
 from __future__ import annotations
@@ -346,7 +346,7 @@ METRICS = {metric.name: metric for metric in (*CURVE_METRICS, *ACTIVITY_METRICS)
 
 
 def tables() -> str:
-    """Return the measures as Markdown tables, for `docs/metrics.md`."""
+    """Return the measures as Markdown tables, for `docs/reference/metrics.md`."""
     lines = []
     for title, table in (("Equity curve", CURVE_METRICS), ("Trading activity", ACTIVITY_METRICS)):
         lines += [f"### {title}", "", "| name | unit | formula | source | null when |", "|---|---|---|---|---|"]

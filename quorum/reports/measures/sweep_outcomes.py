@@ -60,7 +60,7 @@ class Votes(msgspec.Struct, frozen=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """Result of one setting. `metrics` are those of docs/metrics.md; None if a metric has no value."""
+    """Result of one setting. `metrics` are those of docs/reference/metrics.md; None if a metric has no value."""
 
     setting: Setting
     orders: int = 0

@@ -35,7 +35,9 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
         check_comparable(others)
     except (InvalidFileError, msgspec.ValidationError, BookError) as error:
         reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
-        hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/experiments.md"
+        hint = (
+            f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/guides/experiments.md"
+        )
         raise BookError(f"{path}: {reason}; {hint}") from None
     check_not_varied(overrides, [*varied, *others])
     books, built = {}, []

@@ -77,7 +77,7 @@ class Truncations:
         end = "there" if found.last == found.row else f"at {self._label(found.last)}"
         raise ColumnsError(
             f"it looks ahead: {self._stated(found)} with all bars, but {found.value:.7g} when they end {end};"
-            " compute each row from that row and earlier ones (docs/columns.md lists the usual causes)"
+            " compute each row from that row and earlier ones (docs/guides/columns.md lists the usual causes)"
         )
 
     def check_window(self, bars: int, every: int = 1) -> None:

@@ -1,4 +1,4 @@
-"""Runs a `@columns` function as a rule or as a portfolio. See docs/columns.md.
+"""Runs a `@columns` function as a rule or as a portfolio. See docs/guides/columns.md.
 
 Its answer to a bar is the last row of a call on the bars so far. A replay works all rows out in one call, tests them,
 and uses each only if the bar that then arrives is the one that it expected.

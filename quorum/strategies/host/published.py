@@ -1,4 +1,4 @@
-"""Keeps the newest number of each series from outside that a strategy reads. See docs/series.md."""
+"""Keeps the newest number of each series from outside that a strategy reads. See docs/guides/series.md."""
 
 from __future__ import annotations
 

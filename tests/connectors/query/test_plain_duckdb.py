@@ -1,4 +1,4 @@
-"""The queries of docs/duckdb.md, in a DuckDB that knows nothing of Quorum."""
+"""The queries of docs/guides/duckdb.md, in a DuckDB that knows nothing of Quorum."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def test_the_documented_queries_give_the_known_values(tmp_path: Path, is_compact
     write_lake(store := FolderStore(tmp_path))
     for place in partitions_of(store, []) if is_compacted else ():
         assert compact(store, *place, START_NS + NS_PER_DAY).merges
-    queries = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/duckdb.md").read_text(), re.DOTALL)
+    queries = re.findall(r"```sql\n(.*?)```", (ROOT / "docs/guides/duckdb.md").read_text(), re.DOTALL)
     with duckdb.connect() as database:
         results = [database.sql(query.replace("'lake/", f"'{tmp_path}/")).fetchall() for query in queries]
     assert results == [

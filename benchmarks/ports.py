@@ -47,7 +47,10 @@ ETH_BESIDE_BTC = [
     {"id": "BTC/USD@x", "traded": False, **COIN},
 ]
 KNOWN = {"atr_trailing": 13, "market_filter": 2}
-"""Numbers of fills that only one side has. docs/guides/porting.md explains them, and any other number fails the benchmark."""
+"""Numbers of fills that only one side has.
+
+docs/guides/porting.md explains them, and any other number fails the benchmark.
+"""
 CONTROLS = {"atr_trailing": "backtesting"}
 """Modules whose function NAME_control lacks the explained causes. It must be identical, so there is no other cause."""
 

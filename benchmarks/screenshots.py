@@ -1,4 +1,7 @@
-"""Take the screenshots of docs/guides/ui.md: `python -m benchmarks.screenshots`. Needs Chromium, a JDK and real data."""
+"""Take the screenshots of docs/guides/ui.md: `python -m benchmarks.screenshots`.
+
+Needs Chromium, a JDK and real data.
+"""
 
 from __future__ import annotations
 

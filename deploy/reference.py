@@ -187,7 +187,8 @@ Each event's name links to its JSON Schema, which has the exact bounds of every 
 - `type[]` is a list, and `type{{}}` a map from names to that type.
 - A field marked `?` may be left out. It is then zero, false, empty or null, unless a default is given.
 
-Each [role](../guides/security.md) has its own rights to topics. The archiver, operators and viewers read all of them."""
+Each [role](../guides/security.md) has its own rights to topics. The archiver, operators and viewers read all of
+them."""
 
 
 def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:

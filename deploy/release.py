@@ -1,4 +1,7 @@
-"""Build the files of a release from the last commit into dist/, and with --tag sign them. See docs/guides/releasing.md."""
+"""Build the files of a release from the last commit into dist/, and with --tag sign them.
+
+See docs/guides/releasing.md.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """An executor in one file, which fills orders at the last price on `ticks`: python examples/execute_orders.py BOOK.
 
-It needs only confluent-kafka and follows the contract in docs/guides/executing.md. At startup it rebuilds its state from
-its answers and `orders`, so it may be killed at any time. `match` takes the place of a venue.
+It needs only confluent-kafka and follows the contract in docs/guides/executing.md. At startup it rebuilds its state
+from its answers and `orders`, so it may be killed at any time. `match` takes the place of a venue.
 """
 
 import json

@@ -1,5 +1,8 @@
 #!~/langgraph/bin/python
-"""A LangGraph agent as a voter. It needs langchain, langchain-openai and langchain-mcp-adapters; see docs/guides/agents.md."""
+"""A LangGraph agent as a voter.
+
+It needs langchain, langchain-openai and langchain-mcp-adapters; see docs/guides/agents.md.
+"""
 
 from langchain.agents import create_agent
 from langchain_mcp_adapters.client import MultiServerMCPClient

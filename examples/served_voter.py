@@ -1,4 +1,6 @@
-"""Lets a model from `quorum models train lora` vote from Ollama or vLLM, with kind `python` (docs/guides/training.md)."""
+"""Lets a model from `quorum models train lora` vote from Ollama or vLLM, with kind `python`
+(docs/guides/training.md).
+"""
 
 import os
 from urllib.request import Request, urlopen

@@ -313,7 +313,10 @@ def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
     for name, placed in inst.live.items():
         if inst.unlisted(placed) and ((placed.changed_at < long_ago and not is_brief_outage) or state.is_read_only):
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
-            advice = "Check the position and its stop at the venue now, then see Missing trades in docs/explanation/executor.md."
+            advice = (
+                "Check the position and its stop at the venue now, "
+                "then see Missing trades in docs/explanation/executor.md."
+            )
             yield Difference("trades", key, text, advice)
         elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:
             text = f"the venue does not say what became of order {name}"

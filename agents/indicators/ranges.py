@@ -1,4 +1,6 @@
-"""Trading ranges, and the cycle of accumulation, manipulation and distribution, as docs/reference/indicators.md defines them."""
+"""Trading ranges, and the cycle of accumulation, manipulation and distribution, as docs/reference/indicators.md
+defines them.
+"""
 
 from __future__ import annotations
 

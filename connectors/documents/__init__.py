@@ -1,4 +1,7 @@
-"""Filings, reports and playbooks: read from files, embedded, and searched as of a time. See docs/guides/documents.md."""
+"""Filings, reports and playbooks: read from files, embedded, and searched as of a time.
+
+See docs/guides/documents.md.
+"""
 
 from quorum.connectors.documents.library import keys_of, library_of, passages_for, undocumented
 

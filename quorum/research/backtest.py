@@ -63,7 +63,8 @@ def replay(
     Args:
         book: Path of a BOOK.yaml, or a dict with the same settings. Default: one that is fitted to `bars`.
         bars: Prices to replay in place of an archive, from pandas, Polars or Arrow: one frame, a dict of frames by
-            symbol, yfinance's columns, or a table of closes. They are saved in runs/data-DIGEST. See docs/guides/frames.md.
+            symbol, yfinance's columns, or a table of closes. They are saved in runs/data-DIGEST. See
+            docs/guides/frames.md.
         signal: The position to hold once the bar of each label has closed, where 1 is full: a column, its name in
             `bars`, or a frame with a column for each symbol. NaN changes nothing.
         weights: Shares of equity, with a column for each symbol. Each row is a rebalance once its bar has closed.

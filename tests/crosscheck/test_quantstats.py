@@ -1,4 +1,6 @@
-"""A run's daily tables align with pandas' own, and its figures equal quantstats' as docs/reference/metrics.md describes."""
+"""A run's daily tables align with pandas' own, and its figures equal quantstats' as docs/reference/metrics.md
+describes.
+"""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,7 @@
-"""Live trading with everyday trouble differs from its backtest only for named causes. See docs/explanation/months.md."""
+"""Live trading with everyday trouble differs from its backtest only for named causes.
+
+See docs/explanation/months.md.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Every release has a recording, and the current code can continue it. docs/guides/releasing.md says what to do if not."""
+"""Every release has a recording, and the current code can continue it.
+
+docs/guides/releasing.md says what to do if not.
+"""
 
 from __future__ import annotations
 

@@ -55,7 +55,8 @@ def new(
     A book with voters gets limits and breakers, and does not short spot. A rule that trades alone gets none.
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
-    The folder then counts as yours: its Python files run with your keys, without a question. See docs/guides/security.md.
+    The folder then counts as yours: its Python files run with your keys, without a question. See
+    docs/guides/security.md.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 

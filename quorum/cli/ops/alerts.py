@@ -41,7 +41,8 @@ def alerts(
     """Show where each kind of alert would go now, test the channels, or pair a phone.
 
     Needs no Kafka, and secrets only for --test and --pair. A test ignores quiet hours, and exits with 1 if a channel
-    fails. In PagerDuty it opens an incident, which you must resolve. See docs/guides/operations.md and docs/guides/phone.md.
+    fails. In PagerDuty it opens an incident, which you must resolve. See docs/guides/operations.md and
+    docs/guides/phone.md.
 
     \b
     Examples:

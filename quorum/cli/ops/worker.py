@@ -73,8 +73,8 @@ def worker(
     books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
     BOOK.yaml to allow the files that it names. For the role `feed`, BOOK.yaml runs the feeds that the book implies.
 
-    The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/guides/venues.md), and exits with
-    code 8 when another takes over.
+    The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/guides/venues.md), and
+    exits with code 8 when another takes over.
 
     \b
     Examples:

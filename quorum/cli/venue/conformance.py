@@ -40,9 +40,9 @@ def conformance(
 ) -> None:
     """Test your own executor with scripted orders.
 
-    Reports which requirements of docs/guides/executing.md it breaks. The test uses the topics of QUORUM_KAFKA_NAMESPACE, or
-    temporary ones if it is not set. Without --run, it prints the topics and asks you to start and restart the executor.
-    Use a paper or test account with no position in the instrument.
+    Reports which requirements of docs/guides/executing.md it breaks. The test uses the topics of
+    QUORUM_KAFKA_NAMESPACE, or temporary ones if it is not set. Without --run, it prints the topics and asks you to
+    start and restart the executor. Use a paper or test account with no position in the instrument.
 
     Example: quorum venue conformance examples/btc.yaml --run "quorum ops worker executor"
     """

@@ -39,7 +39,8 @@ def simulate(
     """Run a local exchange with play money, until Ctrl-C.
 
     Client libraries can trade on it. It matches orders, keeps balances, checks signatures and fails on request.
-    --market, --balance and --fault may be repeated. docs/guides/venues.md lists the faults and shows how to connect a bot.
+    --market, --balance and --fault may be repeated. docs/guides/venues.md lists the faults and shows how to connect a
+    bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """

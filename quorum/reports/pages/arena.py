@@ -1,4 +1,7 @@
-"""An arena's leaderboard: the content of `arena.json`, its table and its page. docs/guides/arena.md defines the figures."""
+"""An arena's leaderboard: the content of `arena.json`, its table and its page.
+
+docs/guides/arena.md defines the figures.
+"""
 
 from __future__ import annotations
 

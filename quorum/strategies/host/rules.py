@@ -1,4 +1,7 @@
-"""Calls a `@rule` for one instrument, and states a target whenever its answer changes. See docs/guides/strategies.md."""
+"""Calls a `@rule` for one instrument, and states a target whenever its answer changes.
+
+See docs/guides/strategies.md.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,6 @@
-"""The answer about a concept follows from the numbers in its prompt, by the definitions in docs/reference/indicators.md."""
+"""The answer about a concept follows from the numbers in its prompt, by the definitions in
+docs/reference/indicators.md.
+"""
 
 from __future__ import annotations
 

@@ -43,27 +43,28 @@ class Record(
 
 
 class Event(Record, frozen=True, kw_only=True, tag_field="type", tag=True):
-    """The fields that every event has. Times are int64 nanoseconds since the Unix epoch, UTC.
+    """The fields that every event has.
 
-    Raw history is ordered by `observed_at`, a book's journal by `seq`.
+    Times are 64-bit integers: nanoseconds since 1970, UTC. Market data and texts are ordered by `observed_at`. A book's
+    journal, which is the list of all its inputs, is ordered by `seq`.
     """
 
     id: Name
-    """Unique identifier, never reused. Inputs bring it from the source."""
+    """Unique id of the event, never reused. An input such as a bar or a news item gets its id from its source."""
     key: Name
     """What the event is about: an instrument (`BTC/USDT@binance`), the symbol of a text (`BTC`) or a book."""
     occurred_at: Time
-    """When it happened at the source."""
+    """When the event happened at its source, such as the exchange's timestamp of a trade."""
     observed_at: Time
-    """When it could first be known."""
+    """When the event could first be known to Quorum. A backtest does not show it to a strategy before this time."""
     book: Label = ""
-    """The book that this event belongs to; empty on raw inputs, which belong to none."""
+    """Name of the book that the event belongs to. Empty on market data and texts, which all books share."""
     seq: Count = 0
-    """Position in the book's journal. A derived event has the position of the entry that led to it."""
+    """Sequence number in the book's journal of inputs. A decision carries the number of the input that led to it."""
     cause: Label = ""
     """Id of the event that led to this one; empty on raw inputs."""
     v: PositiveInt = 1
-    """Schema version of this event type; left off the wire while it is 1."""
+    """Schema version of this event type. It is omitted from the JSON while it is 1."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Return a field that is within its bounds but invalid in this event, and why; None if there is none."""

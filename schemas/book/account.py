@@ -19,20 +19,21 @@ Code = Annotated[str, Meta(pattern=r"^[ -~]{1,40}$(?!\n)", description="1 to 40 
 
 
 class IbContract(Section, frozen=True, kw_only=True):
-    """A contract at Interactive Brokers."""
+    """Tells Interactive Brokers (IB) which contract an instrument stands for."""
 
     type: Literal["future", "stock", "option", "future_option", "cfd"]
     """Type of the security."""
     symbol: Code
-    """IB's symbol."""
+    """The symbol that IB uses, such as `ES` or `AAPL`."""
     exchange: Code = "SMART"
-    """IB's name of the exchange."""
+    """The exchange as IB names it, such as `CME`. `SMART` lets IB route the order."""
     currency: Code = "USD"
     """Currency of the contract."""
     expiry: Annotated[str, Meta(pattern=r"^[0-9]{0,8}$(?!\n)", description="a date such as 202403 or 20240315")] = ""
-    """Month of a future, as quoted text such as `"202512"`."""
+    """Contract month or last trading day, as quoted text such as `"202512"`. Leave it empty for a stock."""
     con_id: Annotated[int, within(0, 2**31 - 1)] = 0
-    """IB's number of the contract, if the other settings match several, as for an option."""
+    """IB's contract id (`conId`). Set it if the other settings match several contracts, as for an option. 0 means not
+    set."""
 
     @property
     def arguments(self) -> dict[str, Any]:
@@ -49,25 +50,29 @@ class IbContract(Section, frozen=True, kw_only=True):
 
 
 class Account(Section, frozen=True, kw_only=True):
-    """Where orders go, and the limits that the executor enforces whatever the desk requests. Exits always pass.
+    """An account at an exchange or a broker, and the hard limits on what may be sent to it.
 
-    Amounts are in the book's currency. The executor reads them from its own file; a topic can only lower them.
+    The executor, which is the process that sends orders to the venue, enforces these limits independently of the
+    section `risk`. They never block an exit. The executor reads them from its own copy of the book's file, so a change
+    that arrives through Kafka can lower a limit but not raise it.
     """
 
     kind: Literal["ccxt", "ib", "metatrader", "own"] = "ccxt"
-    """How the venue is reached. With `own`, your own executor trades there and must enforce the limits itself."""
+    """How orders reach the venue. `ccxt` uses the ccxt library, `ib` Interactive Brokers, and `metatrader` the
+    MetaTrader bridge. With `own`, a program of yours places the orders and must enforce the limits itself."""
     exchange: Word = ""
-    """For kind `ccxt`: its id of the exchange, such as `binance` or `binanceusdm`."""
+    """For kind `ccxt`: ccxt's id of the exchange, such as `binance` or `binanceusdm`."""
     profile: Word = ""
-    """Name that tells several accounts at one exchange apart. Each has its own keys."""
+    """Name that distinguishes several accounts at one exchange, such as `savings`. Each profile has its own API keys.
+    Leave it empty if you have one account there."""
     testnet: bool = False
-    """Trade play money at the venue's testnet, demo or paper account. It has its own keys."""
+    """Trade play money at the venue's testnet, demo or paper account. Such an account needs its own API keys."""
     auctions: bool | None = None
-    """Send trades at the open or the close to the exchange's auctions, for US stocks at Alpaca and IB. Otherwise they
-    are ordinary orders, sent at the open or 30 s before the close. By default it is on at IB and off at Alpaca, where
-    it needs the Elite Smart Router."""
+    """Use the exchange's opening and closing auctions for trades at the open or the close. This applies to US stocks at
+    Alpaca and Interactive Brokers (IB). With false, such trades are ordinary orders, sent at the open or 30 seconds
+    before the close. Null means true at IB and false at Alpaca, where auctions need the Elite Smart Router."""
     max_order_notional: Capital
-    """Maximum notional of an entry, in the book's currency."""
+    """Maximum notional of one entry order, in the book's currency."""
     max_position_notional: Capital
     """Maximum notional of the position in one instrument, in the book's currency."""
     max_orders_per_day: Count
@@ -75,10 +80,10 @@ class Account(Section, frozen=True, kw_only=True):
     max_daily_loss: Capital
     """Loss since midnight UTC after which entries are rejected, in the book's currency."""
     other_holdings: dict[str, Holding] = {}
-    """Largest quantity that the account may already hold when the book starts, by instrument. It never becomes the
-    book's."""
+    """Largest quantity that the account may already hold when the book starts, by instrument. For example,
+    `{BTC/USDT@binance: 0.5}` allows for half a bitcoin of your own. The book never counts it as its position."""
     contracts: dict[str, IbContract] = {}
-    """For kind `ib`: the contract of each instrument."""
+    """For kind `ib`: the Interactive Brokers contract of each instrument, by the instrument's id."""
 
     @property
     def name(self) -> str:

@@ -68,63 +68,73 @@ _FolderBelow = Annotated[
 
 
 class FeatureSettings(Section, frozen=True, kw_only=True):
-    """Bar length and indicator periods."""
+    """The length of the book's bars, and the periods of its built-in indicators."""
 
     bar_s: Seconds = 60
     """Length of a bar, in seconds. Bars of this length are built from trades if the feed has none."""
     ema_fast: Count = 20
-    """Period of the fast moving average, in bars. The rule `ema_cross` is long while it is above the slow one."""
+    """Period of the fast exponential moving average (EMA), in bars. The rule `ema_cross` is long while the fast EMA is
+    above the slow EMA."""
     ema_slow: Count = 50
-    """Period of the slow moving average, in bars. Votes and `ema_cross` start after this many bars."""
+    """Period of the slow exponential moving average, in bars. It is also the warm-up: voters are first asked, and the
+    rule `ema_cross` first trades, after this many bars."""
     rsi: Count = 14
     """Period of the relative strength index, in bars."""
     atr: Count = 14
-    """Period of the average true range (ATR), in bars. Stops and targets are measured in ATRs."""
+    """Period of the average true range (ATR), in bars. Stop-losses and take-profits are measured in multiples of it."""
     volatility_decay: Share = 0.94
-    """Decay factor per bar of the exponentially weighted variance of returns."""
+    """Decay factor per bar of the exponentially weighted variance of returns. With 0.94, the newest squared return has
+    a weight of 6 %."""
 
 
 class TextSettings(Section, frozen=True, kw_only=True):
-    """Which texts the book uses, and which of them models may see."""
+    """Which texts (news and posts) the book accepts, and how they are checked before a model sees them."""
 
     keys: Names = ()
-    """Keys of the texts to use, such as `BTC`; empty uses all. A text whose key is no instrument is shown, with its
-    key, in the questions about every instrument."""
+    """Subjects whose texts the book uses, such as `[BTC]`. Empty uses all texts. If a text's subject (its key) matches
+    none of the book's instruments, the text is labeled with that key and shown in the questions about every
+    instrument."""
     sources: Names = ()
-    """Allowed authors and publishers; empty allows all."""
+    """Authors and publishers whose texts are accepted. Empty accepts every source."""
     max_age_s: Seconds = 3600
-    """Maximum age of a text when it is first observed, in seconds. Older texts are dropped as stale."""
+    """Maximum time from a text's publication to its arrival, in seconds. A text that arrives later is dropped as
+    stale."""
     window_min: Minutes = 60
-    """How long a text is repeated in questions, in minutes of trading. It reaches the next question even after that."""
+    """How long a text keeps appearing in the questions to voters, in minutes of trading time. If no question is asked
+    in that time, the text still reaches the next question."""
     max_texts: Annotated[int, within(0, 64)] = 8
-    """Maximum number of stories in a question. The most relevant are shown, and the other texts are counted."""
+    """Maximum number of news stories in one question to the voters. The question shows the most relevant stories, and
+    says how many texts were left out."""
     max_chars: Annotated[int, within(40, 4_000)] = 400
-    """Maximum length of each text in a question, in characters."""
+    """Maximum length of each text in a question, in characters. Longer texts are cut."""
     crash_move_pct: Percent | None = 2.0
-    """Move in the last day or two, in percent, that confirms a claim that an instrument's price crashes or surges. A
-    claim that states its size needs half of that size instead. Null checks no prices."""
+    """Price move that confirms a text's claim of a crash or a surge, in percent. If the price has not moved that far in
+    the last day or two, the text is withheld from models. A claim with a size needs half of that size instead: "down
+    20 %" needs a fall of 10 %. Null turns this check off."""
     dedupe_hours: Hours = 24
-    """How long repeats of a text are dropped, in hours."""
+    """How long a text is remembered so that its duplicates can be dropped, in hours."""
     source_weights: Annotated[
         dict[Annotated[str, Meta(pattern="^[^A-Z]+$", description="in lower case")], Weight], MANY
     ] = {}
-    """Weight of a source in a question's mean sentiment, by author or publisher in lower case. Unlisted sources have
-    weight 1."""
+    """Weight of each author or publisher in the mean sentiment that voters see. Write the names in lower case, as in
+    `{reuters: 2}`. Sources that are not listed have a weight of 1."""
     half_life_min: HalfLife | None = None
     """Age, in minutes, at which a text has half the weight of a new one in the mean sentiment. With null, age does not
     matter."""
     similar_pct: Likeness = 0
-    """Similarity, in percent, from which a text is a duplicate of a recent one. 75 is a good value; with 0, only texts
-    with the same words are."""
+    """Similarity of wording at or above which a text is dropped as a duplicate, in percent. 75 is a good value. With 0,
+    a text is a duplicate only if it has the same words as a recent text."""
     corroborate_min: MinutesOrNone | None = None
-    """How long a claim (hack, ban, approval ...) waits for a second source from `sources`, in minutes. 0 or null
-    requires none. This check holds much real news."""
+    """How long a text with a major claim waits for a second source, in minutes. A text that reports a hack, a ban, an
+    approval or the like is withheld from models until another of the `sources` reports the same. This also holds back
+    much genuine news. 0 or null turns the check off."""
     review_min: MinutesOrNone | None = None
-    """How long a flagged text waits for a person, in minutes. 0 drops it. Null is `window_min`."""
+    """How long a suspicious text waits for a person to approve it, in minutes. Models do not see it meanwhile. 0 drops
+    such texts at once, and null uses `window_min`."""
     meaning_pct: Likeness = 0
-    """Similarity in meaning, in percent, from which two headlines tell the same story. They must also have the same
-    stance, names and numbers, and then count as a duplicate or as a second source. 60 is a good value; 0 compares only
-    spelling."""
+    """Similarity of meaning at or above which two headlines count as one story, in percent. They must also have the
+    same stance, names and numbers. The later headline is then a duplicate, or a second source for the earlier headline.
+    60 is a good value. With 0, only the wording is compared."""
 
     @property
     def review_wait_min(self) -> int:
@@ -133,75 +143,85 @@ class TextSettings(Section, frozen=True, kw_only=True):
 
 
 class DocumentSettings(Section, frozen=True, kw_only=True):
-    """Filings, reports and playbooks from which questions quote."""
+    """A library of filings, reports or playbooks. Relevant passages are quoted in the questions to models."""
 
     library: Annotated[str, Meta(min_length=1, max_length=4096)]
     """The file that `quorum import documents` wrote, relative to the book's file."""
     passages: Annotated[int, within(0, 20)] = 3
-    """Number of passages per instrument in a question."""
+    """Number of passages that a question quotes for each instrument."""
     per_day_usd: Amount = Decimal("0.1")
-    """Cap on Titan's embeddings of queries per UTC day, in USD. All that search the library count toward it."""
+    """Maximum spending on searches of the library per UTC day, in USD. It matters only if the library uses Amazon Titan
+    embeddings, which charge for each query. All searches of the same library count toward the cap."""
 
 
 class AnalystSettings(Section, frozen=True, kw_only=True):
-    """Which voters are asked, and when."""
+    """Which voters are asked for a BUY, SELL or HOLD, when they are asked, and with which prompt."""
 
     models: tuple[str, ...] = ()
-    """Names of the voters to ask, from the section `models`; empty asks none."""
+    """Names of the voters to ask, from the section `models`. If empty, there is no vote."""
     every_min: Minutes = 15
-    """Interval between questions about an instrument, in minutes. A market that closes is asked shortly before it
-    opens instead of while it is closed, and only then if the interval is a day or more."""
+    """Interval between regular questions about an instrument, in minutes. While its market is closed, these questions
+    pause, and one is asked shortly before the open. With an interval of a day or more, questions are asked only before
+    the open."""
     on_news: bool = True
-    """Also ask as soon as a text passes the checks."""
+    """Also ask the voters as soon as a news item or post has passed the checks of the section `text`."""
     news_cooldown_s: Seconds = 60
-    """Minimum time between questions that texts trigger, in seconds."""
+    """Minimum time between two questions that are triggered by news, in seconds."""
     deadline_s: Seconds = 30
-    """Time that voters have to answer, in seconds. Later verdicts do not count."""
+    """Time that voters have to answer a question, in seconds. Later answers do not count."""
     prompt: Prompt | None = None
-    """Prompt that replaces the built-in one: a file relative to the book, `market`, `headlines` or `numbers`."""
+    """The prompt that language models get. Give a file relative to the book, or the name of a prompt that comes with
+    Quorum: `market`, `headlines` or `numbers`. Null uses the default prompt."""
     market: str = ""
-    """Id of the instrument that questions show as the market. Empty is the book's SPY, VOO, IVV, VTI or BTC with the
-    same calendar, or else the mean of its other instruments."""
+    """Id of the instrument that questions show as the overall market, for comparison. If empty, the market is SPY, VOO,
+    IVV, VTI or BTC, provided that the book lists it with the same calendar as the instrument in question. Failing that,
+    it is the mean of the book's other instruments."""
     screen: str = ""
-    """Name of a cheap model from `models` that is asked first. The others are asked unless it sees nothing to do. Empty
-    asks all at once."""
+    """Name of a cheap model from `models` that is asked first, to save money. If it abstains or confidently answers
+    HOLD, the other voters are not asked. Empty asks all voters at once."""
     screen_confidence: Share = 0.6
-    """Minimum confidence at which a HOLD from the `screen` model ends the question. An abstention always ends it."""
+    """Confidence that a HOLD from the `screen` model needs for the other voters to be skipped. They are always skipped
+    if that model abstains."""
     screen_deadline_s: Seconds = 10
-    """Time that the `screen` model has to answer, in seconds. It is part of `deadline_s`."""
+    """Time that the `screen` model has to answer, in seconds. This time counts toward `deadline_s`."""
     sample: Annotated[int, within(0, 1_000_000)] = 0
-    """Number of the set of answers to use from a cassette. Change it to ask the same questions again."""
+    """Which set of recorded answers a backtest uses. Each number has its own set, so changing it asks the models the
+    same questions again. That shows how much a result depends on chance in their answers."""
     mask: bool = False
-    """Hide names, dates and price levels from outside models, which may remember what came next."""
+    """Hide names, dates and price levels from all models but the built-in voters. In a backtest, a language model might
+    otherwise recognize the period and remember what happened next."""
     mask_names: Annotated[tuple[_ProperName, ...], Meta(max_length=100)] = ()
-    """More names that `mask` removes from texts: companies, products, people."""
+    """Additional names that `mask` removes from texts, such as companies, products and people."""
 
 
 class ConsensusSettings(Section, frozen=True, kw_only=True):
     """How many voters must agree, and how votes are weighted."""
 
     agree: Count = 2
-    """Number of voters that must agree; fewer give no signal."""
+    """Number of voters that must give the same answer. If fewer agree, the vote gives no signal."""
     fallback: str = ""
-    """Name of the voter that decides alone if too few vote because others fail or are late. It never replaces an
-    abstention. Empty gives no signal then."""
+    """Name of the voter that decides alone when too many others fail or answer late. It does not step in for voters
+    that abstain. If empty, such a vote gives no signal."""
     second_round: bool = False
-    """If the voters differ, show each the others' reasons and count its second answer. Both rounds share
-    `analysts.deadline_s`."""
+    """If the voters disagree, show them each other's reasons and ask again. The second answers count. Both rounds must
+    fit into `analysts.deadline_s`."""
     min_confidence: Share = 0.0
-    """Confidence below which a verdict counts as HOLD."""
+    """Confidence below which a voter's BUY or SELL counts as HOLD."""
     weights: Literal["equal", "accuracy"] = "equal"
-    """How votes are weighted. `equal` gives every voter one vote; `accuracy` weights it by how often it was right in
-    this book."""
+    """How votes are weighted. With `equal`, all voters count the same. With `accuracy`, a voter counts more the more
+    often it has been right in this book."""
     calibrate: bool = False
-    """Replace a voter's stated confidence by how often it was right at that confidence."""
+    """Replace a voter's stated confidence with its measured hit rate at that confidence. A voter that says 0.9 but is
+    then right 60 % of the time comes to count as about 0.6."""
     prior_outcomes: Count = 20
-    """Number of neutral outcomes that are added to a voter's measured ones. The larger it is, the more slowly the
-    voter's weight changes."""
+    """Strength of the prior on a voter's accuracy, as a number of neutral outcomes. They are added to the voter's
+    measured outcomes, so a larger number makes its weight change more slowly."""
     disagreement_alert_min: Minutes | None = None
-    """Minimum time between two alerts about disagreement on one instrument, in minutes. Null turns these alerts off."""
+    """Minimum time between two alerts that the voters disagree about an instrument, in minutes. Null turns these alerts
+    off."""
     tolerance_pct: Annotated[float, within(0.01, 100)] = 0.25
-    """With `portfolio_vote`: a position this close to its weight is not resized, in percent of equity."""
+    """For the rule `portfolio_vote`: the no-trade band around each weight, in percent of equity. With 0.25, a position
+    of 10.2 % is not resized to a wanted 10 %."""
 
     @property
     def learns(self) -> bool:
@@ -210,34 +230,39 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
 
 
 class StrategySettings(Section, frozen=True, kw_only=True):
-    """How the vote and the rule combine into a target position."""
+    """The trading rule, how it combines with the models' vote, and the default stop-loss and take-profit."""
 
     mode: Mode = "consensus"
-    """How the vote and the rule combine. `consensus` enters when both agree, and exits when either turns. `override`
-    also lets a very confident vote act alone. In `advisory`, the rule trades and the vote may veto an entry; this is
-    the default of a book without voters."""
+    """How the models' vote and the trading rule combine. `consensus` enters when both agree, and exits when either
+    turns against the position. `override` also lets a very confident vote trade without the rule. In `advisory`, the
+    rule trades and the vote can only veto an entry. A book without voters defaults to `advisory`."""
     bias_ttl_min: Minutes = 60
     """How long the result of a vote stays in force, in minutes."""
     rule: Literal["ema_cross", "none", "portfolio_vote", "external"] | Code = "ema_cross"
-    """The rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the vote alone
-    decides. With `portfolio_vote`, the voters answer with weights for all instruments. With `external`, another
-    program states the targets, over HTTP or on the topic `external-targets`."""
+    """The trading rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the
+    vote alone decides. With `portfolio_vote`, the voters answer with portfolio weights for all instruments. With
+    `external`, another program sends the target positions, over HTTP or on the topic `external-targets`."""
     settings: dict[str, Annotated[float, within(-1e15, 1e15)]] = msgspec.field(default={}, name="with")
-    """Values for the parameters of the rule (`buy`) and of its indicators (`strength.period`)."""
+    """Values for the parameters of the rule and its indicators. For example, `{buy: 25, strength.period: 10}` sets the
+    rule's parameter `buy` and the period of its indicator `strength`."""
     override_confidence: Share = 0.8
-    """Confidence from which a vote acts without waiting for the rule, in mode `override`."""
+    """In mode `override`: the confidence at or above which a vote trades without the rule's agreement."""
     hold_exits: bool = False
     """Close the position when the voters agree on HOLD."""
     stop_atr: AverageRanges | None = None
-    """Distance of the stop-loss from the entry, in ATRs. A vote may set a closer one."""
+    """Distance of the stop-loss from the entry price, in average true ranges (ATRs). A vote may set a closer stop. With
+    null, the book adds no stop of its own."""
     target_atr: AverageRanges | None = None
-    """Distance of the take-profit from the entry, in ATRs. A vote may set a closer one."""
+    """Distance of the take-profit from the entry price, in average true ranges (ATRs). A vote may set a closer
+    take-profit. With null, the book adds none of its own."""
     limit_expiry_s: Seconds | None = None
-    """Time after which an entry with a limit or a trigger lapses, in seconds, unless the rule sets `bars`. With null, a
-    rule's entry stands, and a manual one rests for five bars, but at least an hour."""
+    """Time after which an unfilled limit or stop entry expires, in seconds. A rule can override it for one order with
+    `bars`. With null, a rule's entry does not expire, and a manual entry expires after five bars or an hour, whichever
+    is longer."""
     flat_before_close_min: Annotated[int, within(1, 720)] | None = None
-    """How long before the end of each trading day positions are closed, in minutes. It applies to instruments with a
-    `calendar`. What the strategy still wants is entered again at the next open."""
+    """Close all positions this many minutes before the end of each trading day. This applies to instruments with a
+    `calendar`. A position that the strategy still wants is opened again at the next open. Null keeps positions
+    overnight."""
 
     @property
     def is_hosted(self) -> bool:
@@ -251,23 +276,29 @@ class StrategySettings(Section, frozen=True, kw_only=True):
 
 
 class VenueSettings(Fees, frozen=True, kw_only=True):
-    """Costs and behavior of the simulated exchange."""
+    """Costs and behavior of the simulated exchange, which fills orders in backtests and paper trading."""
 
     slippage_bps: Costs = 1.0
-    """How much worse than the market price an order that takes liquidity fills, in basis points."""
+    """Slippage of market, stop and take-profit fills, in basis points. With 1, a buy that meets a price of 100 fills at
+    100.01."""
     latency_ms: Delay = 100
-    """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. A decision
-    at a bar's close fills at the next open, unless it takes a tenth of the bar or a minute to arrive."""
+    """One-way delay between the book and the venue, in milliseconds. It applies to the order, and again to the report
+    of its fill. A market order that is decided at a bar's close fills at the next bar's open. If it takes a tenth of a
+    bar or a minute to arrive, whichever is shorter, it fills at that bar's close instead."""
     max_volume_pct: Annotated[float, within(0.0001, 100)] | None = None
-    """Most that the book can fill, in percent of a bar's or trade's volume. Null sets no limit."""
+    """Maximum share of a bar's or a trade's volume that the book can fill, in percent. The rest of the order stays
+    open. Null sets no limit."""
     stop_overrun_pct: PercentOfAll | None = None
-    """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price.
-    Null is 15 on bars of a minute, and falls with the square root of their length; with `slippage_bps` at 0 it is 0."""
+    """How far beyond its trigger a stop fills, in percent of the way to the bar's worst price. With 15, a sell stop at
+    95 fills at 94.40 if the bar's low is 91. Null means 15 divided by the square root of the bar's length in minutes,
+    or 0 if `slippage_bps` is 0."""
     fees: Annotated[dict[str, Fees], MANY] = {}
-    """Costs that differ, by the venue's name after `@` or by an instrument's id. What an entry leaves out is as at its
-    venue, or as above. Risk and `execution.route` reckon with them, also with real money."""
+    """Costs of particular venues or instruments, as in `{kraken: {taker_bps: 26}}`. A key is an instrument's id, or the
+    venue's name after the `@`. An instrument inherits the costs that it leaves out from its venue, and a venue inherits
+    them from the section `venue`. Risk checks and `execution.route` use these costs with real money too."""
     interest: dict[str, Interest] = {}
-    """Interest on cash, by currency."""
+    """Interest rates on cash, by currency, as in `{USD: {credit_pct: 4, debit_pct: 6}}`. If empty, no interest is
+    booked."""
 
     def at(self, instrument: str) -> Fees:
         """Return the costs of an instrument."""
@@ -275,50 +306,57 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
 
 
 class ReplaySettings(Section, frozen=True, kw_only=True):
-    """What a backtest uses unless its command says otherwise."""
+    """The default period and recorded answers of a backtest. Options on the command line override them."""
 
     start: _Date = msgspec.field(default="", name="from")
-    """First day, in UTC. Earlier data only warms the book up. Empty begins with the archive."""
+    """First day of the backtest, in UTC, such as `2025-03-01`. Earlier data only warms up the indicators. If empty, the
+    backtest starts where the archive starts."""
     end: _Date = msgspec.field(default="", name="to")
-    """The day after the last one, in UTC. Empty ends with the archive."""
+    """Day on which the backtest ends, in UTC and exclusive. With `2025-04-01`, the last day traded is 31 March. If
+    empty, the backtest runs to the end of the archive."""
     cassette: _FolderBelow = ""
-    """Folder of the models' recorded answers, below that of the book's file. `quorum replay` adds those that are
-    missing, after you confirm their price."""
+    """Folder in which the models' answers are recorded, so that each is paid for only once. It must be inside the
+    folder of the book's file, as `cassettes/my` is. `quorum replay` asks for missing answers after you confirm their
+    price."""
 
 
 class Book(Section, frozen=True, kw_only=True):
-    """One account's instruments, strategy, voters and limits."""
+    """A book is one trading setup: its capital, instruments, strategy, voters and limits."""
 
     name: Annotated[
         str, Meta(pattern=f"^{BOOK_NAME.pattern}$", description="up to 63 lowercase letters, digits and inner hyphens")
     ]
     """Name of the book: lower-case letters, digits and hyphens."""
     instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=MAX_INSTRUMENTS), MANY]
-    """The instruments to trade. A book's file may instead name a YAML file that lists them, relative to itself."""
+    """The instruments to trade. Give a list, or the path of a YAML file with that list, relative to the book."""
     calendars: dict[str, TradingHours] = {}
-    """Trading hours under the names that instruments give as their `calendar`. Those of a known exchange are filled in;
-    dates that you list under its name are added to them."""
+    """Trading calendars by name, which an instrument refers to in its setting `calendar`. Known exchanges such as
+    `XNYS` need no entry. Dates that you list under such a name, for example an extra holiday, are added to the built-in
+    calendar."""
     archive: str = ""
-    """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
+    """Where backtests read market data and texts. Give a folder relative to the book's file, or
+    `s3://BUCKET/PREFIX`."""
     follow: tuple[Source, ...] = ()
-    """Sources that a live book polls about each instrument that it trades: news from `alpaca`, `finnhub` or `gdelt`,
-    and filings and statements from `edgar`."""
+    """Sources that a live book polls for each traded instrument. `alpaca`, `finnhub` and `gdelt` supply news, and
+    `edgar` supplies SEC filings and financial statements."""
     currency: str = "USD"
-    """Currency of the starting cash, of equity, profit and limits. Others are converted into it."""
+    """The book's accounting currency. Starting cash, equity, profit and limits are stated in it, and amounts in other
+    currencies are converted into it."""
     cash: Capital = Decimal(100000)
     """Starting cash, in the book's currency."""
     foreign_cash: Literal["exchange", "borrow"] = "exchange"
-    """How an instrument in another currency is paid for. With `exchange`, the rate acts on a holding's whole value, and
-    proceeds are exchanged back. With `borrow`, it acts only on the profit, which stays in that currency."""
+    """How the book pays for an instrument that is priced in another currency. `exchange` converts cash for the purchase
+    and converts the proceeds back, so the whole position carries currency risk. `borrow` borrows the foreign currency,
+    so only the profit or loss carries currency risk, and it stays in that currency."""
     periods_per_year: Literal[252, 365] = 365
     """Trading days per year, used to annualize metrics."""
     mark_every_min: MarkMinutes = 60
-    """Interval between samples of the book's equity, in minutes."""
+    """Interval between the points of the equity curve, in minutes."""
     replay: ReplaySettings = ReplaySettings()
     features: FeatureSettings = FeatureSettings()
     text: TextSettings = TextSettings()
     documents: DocumentSettings | None = None
-    """The documents that models see; null shows none."""
+    """The library of documents from which passages are shown to models. With null, models see no documents."""
     analysts: AnalystSettings = AnalystSettings()
     consensus: ConsensusSettings = ConsensusSettings()
     rollout: RolloutSettings = RolloutSettings()
@@ -327,21 +365,25 @@ class Book(Section, frozen=True, kw_only=True):
     risk: RiskSettings = RiskSettings()
     breakers: BreakerSettings = BreakerSettings()
     rag: RagSettings | None = None
-    """The memory of similar trades; null turns it off, and `{}` turns it on with its defaults."""
+    """A filter that rejects an entry if similar past trades lost. Null turns it off, and `{}` turns it on with its
+    defaults."""
     lessons: LessonSettings = LessonSettings()
     execution: ExecutionSettings = ExecutionSettings()
     venue: VenueSettings = VenueSettings()
     models: dict[str, ModelSettings] = {}
-    """The voters, each under a name of your choice. Only those in `analysts.models` vote."""
+    """Definitions of the voters, each under a name of your choice. A voter takes part in the vote only if
+    `analysts.models` lists it."""
     budget: BudgetSettings = BudgetSettings()
     on_unrecorded: Literal["ask", "fallback", "hold", "fail"] = "ask"
-    """What a replay does with a question that has no recorded verdict. `ask`: ask the model, within the budget.
-    `fallback`: ask only offline voters. `hold`: treat it as unanswered. `fail`: stop."""
+    """What a backtest does when a model has no recorded answer to a question. `ask` calls the model, within the budget.
+    `fallback` asks only the offline voters. `hold` treats the question as unanswered. `fail` stops the backtest with an
+    error."""
     operators: dict[Annotated[str, Meta(min_length=1, max_length=64)], str] = {}
-    """Public keys (`ssh-ed25519 ...`) of the people who may command the book, by name. If empty, anyone who can write
-    to the topic `control` may."""
+    """Public keys (`ssh-ed25519 ...`) of the people who may send commands to the running book, by name. `quorum ops
+    key` prints yours. If empty, the book accepts commands from anyone who can write to the topic `control`."""
     accounts: dict[str, Account] = {}
-    """Real accounts by venue, the part after `@` in an instrument's id. If empty, the book trades on paper."""
+    """Accounts at exchanges or brokers, by venue. The venue is the part of an instrument's id after the `@`. If empty,
+    the book trades on paper."""
 
     @property
     def has_real_money(self) -> bool:

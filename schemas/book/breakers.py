@@ -36,49 +36,59 @@ class BreakerRow(NamedTuple):
 
 
 class BreakerSettings(Section, frozen=True, kw_only=True):
-    """Circuit breakers. A breaker whose limit is null is off. No breaker blocks an exit or a stop."""
+    """Circuit breakers, which trip when a loss or another measure passes its limit.
+
+    A tripped breaker blocks entries, closes positions, asks for confirmation or only alerts, depending on its action.
+    No breaker blocks an exit or a stop. A breaker whose limit is null is off.
+    """
 
     max_drawdown_pct: Annotated[Percent | None, BreakerRow("drawdown", " %", "book", reset="operator")] = None
-    """Maximum loss from the highest equity, in percent."""
+    """Fall of equity from its peak beyond which the breaker trips, in percent."""
     max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", reset="day_end")] = None
-    """Maximum loss since the calendar's last close (or else midnight UTC) or a later resume, in percent of equity."""
+    """Loss in one day beyond which the breaker trips, in percent of equity. The day starts at the previous close of the
+    trading calendar, or at midnight UTC without a calendar. Resuming the book restarts the measurement."""
     max_rolling_loss_pct: Annotated[
         Percent | None, BreakerRow("rolling_loss", " %", "book", action="alert", reset="day_end")
     ] = None
-    """Maximum loss from the highest equity of the last 24 hours, in percent."""
+    """Fall of equity from its peak of the last 24 hours beyond which the breaker trips, in percent."""
     max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
     """Number of losing trades in a row that trips the breaker."""
     flash_move_pct: Annotated[Percent | None, BreakerRow("flash_move", " %", "instrument")] = None
-    """Maximum price move from one bar's close to the next, in percent."""
+    """Price move from one bar's close to the next beyond which the breaker trips, in percent."""
     max_move_pct: Annotated[Percent | None, BreakerRow("fast_move", " %", "instrument", action="ask")] = None
-    """Maximum fall from the high, or rise from the low, within `move_window_min`, in percent."""
+    """Price move within `move_window_min` beyond which the breaker trips, in percent. A fall is measured from the
+    window's high, and a rise from its low."""
     max_spread_bps: Annotated[BasisPoints | None, BreakerRow("spread", " bps", "instrument")] = None
-    """Maximum spread between bid and ask, in basis points. It needs quotes."""
+    """Bid-ask spread above which the breaker trips, in basis points. It works only on data with quotes."""
     max_data_gap_s: Annotated[Seconds | None, BreakerRow("data_gap", " s", "instrument")] = None
-    """Maximum time without market data while the market is open, in seconds."""
+    """Time without market data after which the breaker trips, in seconds. Only time in which the market is open
+    counts."""
     max_slippage_bps: Annotated[BasisPoints | None, BreakerRow("slippage", " bps", "instrument")] = None
-    """Maximum slippage of a fill, in basis points. It is measured from the order's trigger, its limit, or the price
-    when it was sent."""
+    """Slippage of one fill above which the breaker trips, in basis points. Slippage is measured from the order's
+    trigger or limit price, or else from the market price when the order was sent."""
     max_rejected_orders_pct: Annotated[Rate | None, BreakerRow("rejected_orders", " %", "book")] = None
-    """Maximum share of rejected orders among the last `rate_window`, in percent."""
+    """Share of rejected orders above which the breaker trips, in percent of the last `rate_window` orders."""
     max_failed_votes: Annotated[Count | None, BreakerRow("model_outage", "", "book")] = None
-    """Number of consecutive questions without a usable answer that trips the breaker."""
+    """Number of questions in a row without a usable answer from the voters that trips the breaker."""
     max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book")] = None
-    """Maximum share of failed verdicts among the last `rate_window`, in percent."""
+    """Share of failed model answers above which the breaker trips, in percent of the last `rate_window` answers."""
     max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", action="alert")] = None
-    """Maximum share of votes with disagreement among the last `rate_window`, in percent."""
+    """Share of votes that end in disagreement above which the breaker trips, in percent of the last `rate_window`
+    votes."""
     cooldown_min: Minutes = 60
-    """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""
+    """How long a breaker stays tripped after the last breach of its limit, in minutes. This applies to breakers whose
+    reset is `cooldown`."""
     move_window_min: Minutes = 5
     """Window over which `max_move_pct` is measured, in minutes."""
     rate_window: Window = 20
-    """Number of latest orders, verdicts or votes over which rejections, failures and disagreement are measured."""
+    """Number of recent orders, answers or votes over which the rates of rejection, failure and disagreement are
+    measured."""
     actions: dict[str, BreakerAction] = {}
-    """What a breaker does instead of its default, by breaker, as in `{drawdown: close}`. `stop` blocks entries, `close`
-    also closes positions, `ask` holds entries for confirmation, and `alert` blocks nothing."""
+    """Overrides what a breaker does when it trips, as in `{drawdown: close}`. `stop` blocks entries, `close` also
+    closes positions, `ask` makes entries wait for a person's confirmation, and `alert` only sends an alert."""
     resets: dict[str, Reset] = {}
-    """How a breaker resets instead of its default, by breaker. `operator` waits for a person, `day_end` for the
-    day's end, and `cooldown` for `cooldown_min`."""
+    """Overrides when a tripped breaker resets, as in `{daily_loss: operator}`. `operator` waits until a person resumes
+    the book, `day_end` until the day ends, and `cooldown` until `cooldown_min` has passed."""
 
     def limit(self, breaker: Breaker) -> float | None:
         """Return a breaker's limit; None if it is off or has none."""

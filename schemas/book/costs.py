@@ -13,30 +13,33 @@ Yearly = Annotated[float, within(-1_000, 1_000)]
 
 
 class Fees(Section, frozen=True, kw_only=True):
-    """The costs of one venue or instrument."""
+    """The costs of trading and holding positions, at one venue or in one instrument."""
 
     maker_bps: MakerFee = 10.0
-    """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
+    """Fee of a resting limit order, in basis points of its notional. A negative fee is a rebate. The default becomes 0
+    if you set `fee_per_share` or `fee_per_contract`."""
     taker_bps: Costs = 10.0
-    """Fee of an order that takes liquidity, in basis points. It is 0 by default beside a fee per unit."""
+    """Fee of an order that takes liquidity, in basis points of its notional. The default becomes 0 if you set
+    `fee_per_share` or `fee_per_contract`."""
     fee_per_share: Amount = Decimal(0)
-    """Fee per unit of a spot instrument, in its quote currency."""
+    """Commission per share or other unit of a spot instrument, in its quote currency."""
     fee_per_contract: Amount = Decimal(0)
-    """Fee per unit of a future or perpetual, in its quote currency."""
+    """Commission per contract of a future or perpetual, in its quote currency."""
     min_fee: Amount = Decimal(0)
-    """Minimum trading fee of an order, however many fills it takes, in the quote currency."""
+    """Minimum commission of an order, in the quote currency. An order with several fills pays the minimum once."""
     buy_tax_bps: Costs = 0.0
-    """Tax on purchases, in basis points."""
+    """Tax on purchases, such as stamp duty, in basis points of the notional."""
     sell_tax_bps: Costs = 0.0
-    """Tax on sales, in basis points."""
+    """Tax on sales, in basis points of the notional."""
     spread_bps: Costs = 0.0
-    """Spread of data without quotes, in basis points. An order that takes liquidity pays half of it with its fee."""
+    """Bid-ask spread to assume if the data has no quotes, in basis points. An order that takes liquidity pays half of
+    the spread, booked as part of its fee."""
     borrow_pct: Annotated[float, within(0.0001, 1_000, or_zero=True)] = 0.0
-    """Fee for a short position on spot, in percent of its value a year."""
+    """Borrowing fee of a short position in a spot instrument, in percent of its value per year."""
     swap_long_pct: Yearly = 0.0
-    """What a long position earns overnight, in percent of its value a year; negative if it pays."""
+    """Overnight swap that a long position earns, in percent of its value per year. A negative rate is a cost."""
     swap_short_pct: Yearly = 0.0
-    """What a short position earns overnight, in percent of its value a year; negative if it pays."""
+    """Overnight swap that a short position earns, in percent of its value per year. A negative rate is a cost."""
 
     @property
     def has_swaps(self) -> bool:
@@ -59,6 +62,6 @@ class Interest(Section, frozen=True, kw_only=True):
     """Interest on the cash in one currency."""
 
     credit_pct: Yearly = 0.0
-    """What a positive balance earns, in percent a year."""
+    """Interest earned on a positive cash balance, in percent per year."""
     debit_pct: Yearly = 0.0
-    """What a negative balance costs, in percent a year."""
+    """Interest paid on a negative cash balance, in percent per year."""

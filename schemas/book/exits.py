@@ -26,49 +26,56 @@ class TakeProfit(Section, frozen=True, kw_only=True):
     """A gain at which part of a position is closed."""
 
     at_atr: AverageRanges
-    """Gain at which the part is closed, in ATRs."""
+    """Gain per unit at which this part of the position is closed, in average true ranges (ATRs)."""
     close_pct: Part
-    """Part to close, in percent of the largest quantity that the position has had."""
+    """How much to close, in percent of the largest quantity that the position has had."""
 
 
 class ExitSettings(Section, frozen=True, kw_only=True):
-    """How open positions are managed. Null turns a setting off.
+    """Trailing stops, partial take-profits, time limits and additions to open positions.
 
-    Gains count from a position's first fill, and the ATR is the one at that fill.
+    Null turns a setting off. A gain is the price move since the position's first fill, in multiples of the average true
+    range (ATR) at that fill. For a long position bought at 100 with an ATR of 2, a gain of 3 ATRs is a price of 106.
     """
 
     follow: Literal["closes", "ticks"] = "closes"
-    """The prices that these settings and a rule's `trail_pct` act on. With `closes`, a live book acts exactly as its
-    backtest does. With `ticks`, it acts on every price, and a backtest estimates how stops trail inside bars."""
+    """Which prices drive trailing stops and the other `exits`, including a rule's `trail_pct`. With `closes`, only the
+    closes of bars do, so a live book acts exactly like its backtest. With `ticks`, every price does, and a backtest on
+    bars has to estimate the path inside each bar."""
     trail_atr: Annotated[AverageRanges | None, ExitRow("moves.trail_by_atr", needs_stop=True, plans_ahead=True)] = None
     """Distance at which a trailing stop follows the price, in ATRs."""
     trail_pct: Annotated[Part | None, ExitRow("moves.trail_by_percent", needs_stop=True, plans_ahead=True)] = None
     """Distance at which a trailing stop follows the price, in percent of the price. If `trail_atr` is set too, the
     nearer stop counts."""
     trail_after_atr: AverageRanges | None = None
-    """Gain from which the trailing stop follows the price, in ATRs; with null, it follows at once."""
+    """Gain that a position needs before its stop starts to trail, in ATRs. With null, the stop trails from the
+    start."""
     break_even_atr: Annotated[
         AverageRanges | None, ExitRow("moves.break_even_stop", needs_stop=True, plans_ahead=True)
     ] = None
     """Gain at which the stop moves to the average entry price plus fees, in ATRs."""
     min_step_atr: AverageRanges = 0.25
-    """Smallest move of a trailing stop, in ATRs."""
+    """Smallest step by which a trailing stop is moved, in ATRs. A larger step means fewer replaced orders."""
     max_hold_min: Annotated[Minutes | None, ExitRow("moves.time_limit", plans_ahead=True)] = None
-    """Trading time after which a position is closed, in minutes."""
+    """Maximum holding time, after which a position is closed at the market, in minutes. Only time in which the market
+    is open counts."""
     take_profits: Annotated[
         tuple[TakeProfit, ...], ExitRow("moves.take_profits", needs_stop=True, plans_ahead=True)
     ] = ()
-    """Gains at which parts of a position are closed, as in `[{at_atr: 2, close_pct: 50}]`."""
+    """Partial take-profits. For example, `[{at_atr: 2, close_pct: 50}]` closes half of the position at a gain of 2
+    ATRs."""
     add_every_atr: Annotated[AverageRanges | None, ExitRow("moves.add_on_gain", needs_stop=True, plans_ahead=True)] = (
         None
     )
-    """Add to a position each time it has gained this much, in ATRs."""
+    """Add to a winning position each time it has gained this many more ATRs. Each addition increases the loss at the
+    stop."""
     add_pct: Annotated[float, within(0.001, 100)] = 50.0
     """Size of each addition by `add_every_atr`, in percent of the first entry."""
     max_adds: Annotated[int, within(0, 50)] = 3
     """Maximum number of additions to a position by `add_every_atr`. Each has its own stop order."""
     min_resize_pct: Part | None = None
-    """Smallest change of a rule's or a model's fraction that is traded at the market, in percent of a full position."""
+    """Smallest change of a position's size that is worth a market order, in percent of a full position. With 10,
+    nothing is traded when a rule or a model goes from 50 % to 55 % of a full position. Null trades every change."""
 
     @property
     def in_use(self) -> dict[str, object]:

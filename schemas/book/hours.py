@@ -24,29 +24,32 @@ def _is_date(text: str) -> bool:
 
 
 class Week(Section, frozen=True, kw_only=True):
-    """The hours of an ordinary week."""
+    """The trading hours of an ordinary week."""
 
     sessions: Sessions
-    """Opening hours, such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
+    """Opening hours in local time, such as `[09:30-16:00]`. A session such as `17:00-16:00` begins on the previous
+    evening."""
     days: Annotated[tuple[Weekday, ...], Meta(min_length=1)] = WEEKDAYS[:5]
-    """Weekdays on which a session ends."""
+    """Weekdays with trading. An overnight session counts for the day on which it ends."""
 
 
 class TradingHours(Week, frozen=True, kw_only=True):
-    """Sessions in local time. A session belongs to the day on which it ends."""
+    """Trading hours and holidays, in local time. An overnight session belongs to the day on which it ends."""
 
     zone: str = "UTC"
     """Time zone of the sessions, such as `America/New_York`."""
     holidays: Names = ()
     """Dates without a session, such as `2024-12-25`."""
     early_closes: Annotated[dict[str, str], MANY] = {}
-    """Closing time by date, as in `{2024-12-24: "13:00"}`."""
+    """Closing times of days that end early, as in `{2024-12-24: "13:00"}`."""
     special_days: Annotated[dict[str, Sessions], MANY] = {}
-    """Sessions by date, for a late open or an extra trading day."""
+    """Sessions that replace the usual hours on a date, as in `{2024-03-02: [10:00-12:30]}`. Use it for a late open or
+    an extra trading day."""
     before: Annotated[dict[str, Week], MANY] = {}
-    """Former hours, by the date on which they were replaced."""
+    """Trading hours that applied in the past. Each key is the date on which those hours were replaced."""
     utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14)]], MANY] = {}
-    """Hours ahead of UTC from each date on. They replace the offsets of `zone`, as after a change in the law."""
+    """Offset of local time from each date on, in hours ahead of UTC. It overrides `zone`, for example after a country
+    has changed its daylight saving rules."""
 
     def __post_init__(self) -> None:
         """Refuse a zone, a date or a time that the calendar could not read."""

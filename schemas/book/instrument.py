@@ -24,52 +24,63 @@ _SPAN = re.compile(r"((?:1[89]|20)\d\d-\d\d-\d\d)/((?:1[89]|20)\d\d-\d\d-\d\d)?"
 
 
 class Instrument(Section, frozen=True, kw_only=True):
-    """A traded instrument and its increments."""
+    """An instrument of the book, with its contract details and trading rules."""
 
     id: Annotated[str, Meta(min_length=1, max_length=100)]
-    """`SYMBOL@venue`, as in the archive or the feed. With `*` for any text, every such instrument of the archive."""
+    """The instrument as `SYMBOL@venue`, spelled as in the archive or the feed. `*` is a wildcard: `*@binance` stands
+    for every Binance instrument in the archive."""
     name: Annotated[str, Meta(max_length=100)] = ""
-    """What people call it, such as `NVIDIA Corp`. Questions show it, and prefer the stories that mention it."""
+    """The instrument's common name, such as `NVIDIA Corp`. Questions to voters show this name, and prefer news that
+    mentions it."""
     member: Names = ()
-    """When it is in the book's universe: the UTC dates on which it joins and on which it has left, such as
-    `[1998-01-12/2008-09-17, 2015-01-02/]`. Empty is always."""
+    """Periods in which the instrument belongs to the tradable universe, such as an index. Each period is `JOINED/LEFT`
+    in UTC dates, with an exclusive end that may be left open: `[1998-01-12/2008-09-17, 2015-01-02/]`. If empty, the
+    instrument always belongs to it."""
     currency: Annotated[str, Meta(pattern=r"^([A-Z]{3,5})?$(?!\n)", description="a code such as USD")] = ""
-    """Currency of its prices and fees. Empty is the one that the id shows, as in `USD/JPY`, or else the book's."""
+    """Currency of the instrument's prices and fees. If empty, it is the quote currency in the id (JPY for `USD/JPY`),
+    or else the book's currency."""
     traded: bool = True
-    """With false, the book only reads its prices, such as those of a pair that converts a currency."""
+    """Whether the book may trade the instrument. With false, the book only reads its prices, for example to convert a
+    currency."""
     lot_size: Step = Decimal("0.0001")
-    """Quantity step, in units of the instrument."""
+    """Step of order quantities, in units of the instrument. With 1, only whole shares or contracts are traded."""
     tick_size: Step | None = None
-    """Price step, in the quote currency. Orders and simulated fills are rounded to it; null rounds nothing. State the
-    venue's for real money, and none for prices that are adjusted for splits or dividends."""
+    """Price step, in the quote currency. Order prices and simulated fills are rounded to it, and null turns rounding
+    off. For real money, set the venue's tick size. Leave it null for prices that are adjusted for splits or
+    dividends."""
     tick_size_before: dict[str, Step] = {}
-    """Earlier price steps, each by the UTC date on which it no longer applied: `{"2001-01-29": 0.0625}`."""
+    """Tick sizes that applied in the past. For example, `{"2001-01-29": 0.0625}` means that the tick was 0.0625 before
+    29 January 2001 (UTC)."""
     min_notional: Amount = Decimal(0)
-    """Smallest order, in the quote currency. State the venue's for real money."""
+    """Minimum notional of an order, in the quote currency. For real money, set the venue's minimum."""
     multiplier: Annotated[Decimal, within(1e-9, 1e9)] = Decimal(1)
-    """Value of one unit of quantity per unit of price: 1 for most spot, 0.01 for a stock in pence, 50 for ES."""
+    """Contract multiplier: the notional is quantity times price times this number. It is 1 for most spot instruments,
+    0.01 for a stock that is quoted in pence, and 50 for the ES future."""
     volume: Literal["units", "notional", "ticks", "none"] = "units"
-    """What its data's volumes and sizes count: shares or contracts, money, price changes, or nothing. Only the first
-    two limit a simulated fill."""
+    """What the volumes in the instrument's data measure. `units` are shares or contracts, `notional` is money, `ticks`
+    is a count of price changes, and `none` means that there is no volume. Only `units` and `notional` can limit the
+    size of a simulated fill."""
     price_limits_pct: tuple[Annotated[float, within(0.1, 100)], ...] = ()
     """The daily price limits that the exchange may apply, in percent of the previous close: `[5, 10]` in Shanghai.
     Nothing is bought while the price is locked at the upper limit, or sold while it is locked at the lower one."""
     same_day_sale: bool = True
-    """Allow a sale on the day of the purchase. It is false for Chinese A shares."""
+    """Allow selling shares on the day they were bought. Set it to false for Chinese A shares (T+1)."""
     shortable: bool = True
     """Allow short positions. With false, the book is long or flat."""
     calendar: Annotated[str, Meta(max_length=40)] = ""
-    """When it trades: a code such as `XNYS`, `FOREX` or `24/7`, or a name from `calendars`. Empty is always."""
+    """The instrument's trading calendar: a code such as `XNYS`, `FOREX` or `24/7`, or a name from `calendars`. If
+    empty, the market counts as always open."""
     closing: bool = False
     """Close the position and open nothing new, so that the instrument can be removed from the book."""
     kind: Literal["spot", "perpetual", "future"] = "spot"
-    """Kind of instrument. A ccxt symbol such as `BTC/USDT:USDT` implies it. Perpetuals and futures are linear: they
-    settle in the quote currency."""
+    """Whether the instrument is spot, a perpetual or a future. A ccxt symbol sets the default: `BTC/USDT:USDT` is a
+    perpetual. Only linear contracts, which settle in the quote currency, are supported."""
     leverage: Annotated[int, within(1, 200)] = 1
-    """Notional per unit of initial margin of a perpetual or future. It does not size a trade; `risk` does."""
+    """Leverage of a perpetual or future, which sets its initial margin. With 10, the margin is a tenth of the notional.
+    Leverage does not make trades larger: their size comes from the section `risk`."""
     margin_mode: Literal["cross", "isolated"] = "cross"
-    """What a perpetual or future can lose before it is liquidated. `cross` is the whole account, `isolated` its own
-    initial margin."""
+    """What serves as collateral for a perpetual or future. With `cross`, the position can lose the whole account before
+    it is liquidated. With `isolated`, it can lose only its own initial margin."""
     maintenance_margin_pct: Annotated[float, within(0.01, 50)] = 0.5
     """Margin below which a perpetual or future is liquidated, in percent of its notional."""
     expiry: Annotated[
@@ -79,15 +90,17 @@ class Instrument(Section, frozen=True, kw_only=True):
             description="a time such as 2024-03-15T13:30:00Z",
         ),
     ] = ""
-    """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`. Empty is a continuous future, which never ends."""
+    """When a future stops trading, in UTC, such as `2024-03-15T13:30:00Z`. If empty, the future is a continuous series
+    that never expires."""
     close_before_expiry_min: Minutes = 1440
-    """How long before its expiry a future is closed and no longer entered, in minutes."""
+    """How long before a future's expiry the book closes its position and stops entering, in minutes."""
     roll_to: Annotated[str, Meta(max_length=100)] = ""
-    """Id of the book's future that takes over the position when this one is closed for expiry. That future is not
-    traded before."""
+    """Id of the next futures contract, into which the position is rolled before expiry. The book must list that
+    contract, and does not trade it before the roll. If empty, the position is only closed."""
     assumed: tuple[Annotated[str, Meta(pattern=r"^[a-z_]{1,40}$(?!\n)", description="a setting's name")], ...] = ()
-    """The settings that its definition only assumes, which a run shows beside its result. Quorum fills this in. An
-    instrument that states it is complete, and takes nothing from the archive."""
+    """Names of the instrument's settings that Quorum had to assume, because the data did not state them. Quorum fills
+    in this list, and a run shows it beside the result. If you write the list yourself, the instrument takes no settings
+    from its definition in the archive."""
 
     @property
     def quoted_in(self) -> str:

@@ -19,29 +19,32 @@ Days = Annotated[float, within(0.001, 10_000)]
 
 
 class RagSettings(Section, frozen=True, kw_only=True):
-    """Holds an entry back if the most similar closed trades have lost too often."""
+    """Compares each entry with the book's closed trades, and rejects it if the most similar ones lost too often."""
 
     min_similar_trades: Neighbours = 3
-    """Number of similar trades needed to judge an entry. With fewer it is held back, but see `first_trades`."""
+    """Number of similar closed trades that are needed to judge an entry. An entry with fewer is rejected, except during
+    the start that `first_trades` allows."""
     first_trades: Annotated[int, within(0, 150_000)] | None = 50
-    """While the memory has fewer trades than this within `max_age_days`, an entry that it cannot judge passes. With
-    null, it always does."""
+    """Number of closed trades to collect before entries are rejected for having too few similar trades. Only trades
+    within `max_age_days` count. With null, no entry is rejected for that reason."""
     min_weighted_win_rate: Share = 0.5
-    """Weighted win rate of the similar trades below which an entry is rejected. 0 only records what the memory
-    finds."""
+    """Win rate of the similar closed trades below which an entry is rejected. Trades are weighted by similarity and
+    age. With 0, the similar trades are logged, but nothing is rejected."""
     max_similar_trades: Neighbours = 10
-    """Maximum number of similar trades that count; the most similar are used."""
+    """Maximum number of closed trades by which an entry is judged. The most similar trades are used."""
     min_similarity: Annotated[float, within(0.01, 1)] = 0.5
-    """Similarity from which a closed trade counts; 1 is the same market situation."""
+    """How similar the market at a closed trade's entry must be to the present market for that trade to count. 1 means
+    identical."""
     half_life_days: Days = 30.0
     """Age at which a trade has half the weight of a new one, in days."""
     max_age_days: Days = 120.0
-    """Age from which a trade no longer counts, in days. Rejected entries add no new trades, so only this ends a series
-    of rejections."""
+    """Age at which a closed trade no longer counts, in days. A rejected entry produces no new trade, so a series of
+    rejections ends only when the losing trades reach this age."""
     max_trades: Annotated[int, within(1, 150_000)] = 100_000
-    """Number of closed trades that the book keeps. The oldest go first. A snapshot must fit into one Kafka record."""
+    """Maximum number of closed trades that the book remembers. The oldest are dropped first. The upper bound limits the
+    size of the book's snapshots."""
     show_to_models: bool = False
-    """Put the similar trades into every question."""
+    """Show the similar closed trades and their results to the models in every question."""
 
     @property
     def holds_unfamiliar(self) -> bool:
@@ -50,24 +53,32 @@ class RagSettings(Section, frozen=True, kw_only=True):
 
 
 class LessonSettings(Section, frozen=True, kw_only=True):
-    """Lessons, which refuse entries under conditions in which the book has lost."""
+    """A lesson is a filter that rejects entries under conditions in which the book has lost money.
+
+    An example is "no short entries on Sundays". The book can find lessons in its closed trades, or you can write them
+    yourself.
+    """
 
     learn: bool = False
-    """Review closed trades and propose lessons."""
+    """Search the closed trades for conditions under which the book loses, and propose them as lessons."""
     every_hours: Hours | None = 24
-    """Interval between reviews, in hours; 24 is at midnight UTC. With null, only `quorum control learn` starts one."""
+    """Interval between reviews of the closed trades, in hours. With 24, the review is at midnight UTC. With null, only
+    `quorum control learn` starts a review."""
     trust: bool = False
-    """Put lessons in force without an operator's approval."""
+    """Apply proposed lessons at once, without waiting for an operator's approval."""
     min_trades: Annotated[int, within(5, 1_000)] = 20
-    """Number of matching trades that are needed to find a lesson, and again to test it on later trades."""
+    """Minimum number of trades that must meet a lesson's conditions. It applies twice: to the earlier trades in which
+    the lesson is found, and to the later trades on which it is tested."""
     window_trades: Annotated[int, within(30, 10_000)] = 2_000
-    """Number of latest trades to learn from. The book decides nothing else during a search, hence the bound."""
+    """Number of most recent closed trades that are searched for lessons. It is bounded because the book makes no
+    trading decisions during a search."""
     max_p_value: Share = 0.01
-    """Highest p-value at which a lesson passes the test on later trades."""
+    """Highest p-value at which a lesson passes its out-of-sample test on later trades."""
     ttl_days: Annotated[int, within(1, 3_660)] = 90
     """Time from the proposal of a lesson to its expiry, in days."""
     avoid: tuple[Conditions, ...] = ()
-    """Your own lessons, each a list of conditions, as in `[[weekday=sun, side=short]]`. They do not expire."""
+    """Conditions under which you want entries rejected. For example, `[[weekday=sun, side=short]]` rejects short
+    entries on Sundays. Each inner list is a lesson that never expires, and all of its conditions must hold."""
 
     @property
     def is_on(self) -> bool:

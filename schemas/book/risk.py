@@ -31,7 +31,7 @@ ENTRY_S = 4
 
 
 class Group(Section, frozen=True, kw_only=True):
-    """Instruments that move together."""
+    """Correlated instruments, such as a sector, that share one limit on exposure."""
 
     instruments: Names
     """Ids of the group's instruments. A symbol without `@venue` covers every venue."""
@@ -40,27 +40,38 @@ class Group(Section, frozen=True, kw_only=True):
 
 
 class RiskSettings(Section, frozen=True, kw_only=True):
-    """Position sizes and limits. Null turns a limit off. `quorum control limits` can tighten any number."""
+    """Position sizing and pre-trade limits.
+
+    A limit reduces or rejects an entry, and never blocks an exit. Null turns a limit off. `quorum control limits` can
+    tighten any numeric limit of a running book.
+    """
 
     order_pct: Percent | None = None
-    """Notional of a full position, in percent of equity. Null shares 100 equally among the traded symbols. It is also
-    the most that any `sizing` asks for. Weights do not use it."""
+    """Size of a full position, as notional in percent of equity. Null divides equity equally among the traded symbols:
+    25 % each for four symbols. It also caps every `sizing` method. Strategies that return portfolio weights ignore
+    it."""
     sizing: Literal["fixed_fraction", "volatility", "risk_per_trade", "kelly"] = "fixed_fraction"
-    """How the size of an entry is computed. `fixed_fraction` uses `order_pct`."""
+    """How the size of an entry is computed. `fixed_fraction` uses `order_pct`, `volatility` aims at
+    `target_volatility_pct`, `risk_per_trade` fixes the loss at the stop, and `kelly` applies the Kelly criterion to the
+    book's closed trades."""
     target_volatility_pct: Percent = 5.0
-    """For sizing `volatility`: annualized standard deviation of one entry's value, in percent of equity."""
+    """For sizing `volatility`: the annualized volatility that one position should have, in percent of equity. With 5,
+    an instrument with a volatility of 20 % gets 25 % of equity."""
     risk_per_trade_pct: Percent = 0.5
-    """For sizing `risk_per_trade`: loss of one entry at its stop, in percent of equity."""
+    """For sizing `risk_per_trade`: what a trade should lose if its stop is hit, in percent of equity. With 0.5 and a
+    stop 2 % away, the position is 25 % of equity, or a little less to allow for costs."""
     kelly_fraction: Share = 0.25
-    """For sizing `kelly`: share of the size that maximizes growth."""
+    """For sizing `kelly`: the fraction of the full Kelly size to trade. 0.25 is quarter Kelly."""
     min_kelly_trades: Count = 30
-    """For sizing `kelly`: number of closed trades from which the win rate is trusted. Trades are small until then."""
+    """For sizing `kelly`: the number of closed trades that the estimate needs. Until then, entries are a tenth of
+    `order_pct`."""
     confidence_threshold: Share = 0.7
-    """Confidence of a vote below which the size of an entry is halved; 0 never halves it."""
+    """Halve the size of an entry if the vote's confidence is below this value. 0 turns the halving off."""
     order_quantity: Quantity | None = None
-    """Fixed quantity of every entry, instead of a share of equity."""
+    """Fixed quantity of every entry, in shares, coins or contracts. It replaces the `sizing` method. With null, entries
+    are sized from equity."""
     scale_by_conviction: bool = True
-    """Trade smaller if the vote is less confident."""
+    """Multiply the size of an entry by the vote's confidence, and by the voters' size hint if they give one."""
     max_position_pct: Percent | None = None
     """Maximum notional of the position in one instrument, in percent of equity."""
     max_exposure_pct: Percent | None = None
@@ -73,59 +84,66 @@ class RiskSettings(Section, frozen=True, kw_only=True):
         ],
         Meta(max_length=50),
     ] = {}
-    """Limits on instruments that move together, each group under a name of your choice."""
+    """Exposure limits for groups of correlated instruments, each group under a name of your choice."""
     max_quantity: Annotated[dict[str, Quantity], MANY] = {}
-    """Largest quantity of a position, by instrument. A symbol without `@venue` covers every venue."""
+    """Maximum quantity of a position, by instrument, as in `{BTC/USDT: 2}`. A symbol without `@venue` covers every
+    venue."""
     min_cash_pct: PercentOfAll | None = None
-    """Cash that must stay free after an entry and its fee, in percent of equity. With 0, no entry is approved
-    on credit. Entries in flight can still exceed it by as much as their prices move before they fill."""
+    """Cash that must remain free after an entry and its fee, in percent of equity. With 0, no entry is approved that
+    would need credit. Cash can still fall below the limit if prices move between the approval and the fill."""
     max_initial_margin_pct: Percent | None = None
     """Maximum initial margin of all perpetuals and futures, in percent of equity."""
     max_maintenance_margin_pct: Percent | None = None
     """Maximum maintenance margin of all perpetuals and futures, in percent of equity."""
     min_liquidation_distance_pct: PercentOfAll | None = None
-    """Move against all perpetuals and futures at once that the account must survive, in percent of their prices."""
+    """Adverse price move that the account must be able to survive without liquidation, in percent. The move is assumed
+    to hit all perpetuals and futures at once."""
     min_reward_to_risk: Weight | None = None
-    """Minimum ratio of the distance to the target to the distance to the stop. An entry that lacks either is
-    rejected."""
+    """Minimum ratio of an entry's take-profit distance to its stop-loss distance. If this is set, an entry that lacks a
+    take-profit or a stop is rejected."""
     collar_last_bps: Collar | None = None
-    """Maximum distance of an entry's price from the last price, in basis points. It also bounds the price of each
-    fill."""
+    """Maximum distance of an entry's price from the last price, in basis points. A market entry is then sent as a limit
+    order at that distance (except to MetaTrader), so it cannot fill further away."""
     collar_mid_bps: Collar | None = None
-    """Maximum distance of an entry's price from the middle of bid and ask, in basis points. An entry without a fresh
-    quote is rejected."""
+    """Maximum distance of an entry's price from the mid price, in basis points. If this is set, an entry is also
+    rejected when there is no fresh quote."""
     hours: dict[str, TradingHours] = {}
-    """Hours outside which entries are rejected, by venue. The market's own hours are an instrument's `calendar`."""
+    """Hours in which you allow entries, by venue. Entries at other times are rejected, while exits and stops keep
+    working. To say when the market itself is open, use the instrument's `calendar`."""
     restricted: Names = ()
     """Instruments in which nothing may be opened. Open positions keep their stops and exits. A symbol without `@venue`
     covers every venue."""
     max_open_orders: Count | None = None
-    """Maximum number of entries that are working at once. Exits, stops and targets do not count."""
+    """Maximum number of entry orders that may be open at once. Exits, stops and take-profits do not count."""
     max_order_notional: Money | None = None
-    """Maximum notional of an entry, in the book's currency."""
+    """Maximum notional of one entry order, in the book's currency."""
     max_orders_per_day: Count | None = None
-    """Maximum number of entries per trading day, or without a calendar per UTC day."""
+    """Maximum number of entry orders per trading day. Without a calendar, days change at midnight UTC."""
     max_price_age_s: Seconds = USUAL_PRICE_AGE_S
-    """Maximum age of the last price at which a position may be opened, in seconds. The age counts from the price's time
-    at the source. An unfilled entry expires at that age, but not before two bars. A bar that arrives over a minute late
-    is too old, unless this exceeds both 300 and two bars by the rest of the delay."""
+    """Maximum age of the last price on which an entry may be based, in seconds. The age counts from the price's
+    timestamp at its source. An unfilled entry expires when its price reaches this age, but not before two bars have
+    passed. A bar that arrives more than a minute late also counts as stale. To accept a delayed feed, take 300 or the
+    length of two bars, whichever is more, and add the delay beyond that minute."""
     max_order_delay_s: Seconds = 10
-    """Maximum time from the decision to sending the entry to the venue, in seconds. A later entry expires unsent.
-    With `accounts`, the default is at least 4 for each instrument at one venue."""
+    """Maximum time from deciding on an entry to sending it to the venue, in seconds. After that, the entry expires
+    unsent. Real orders are sent one at a time, so with `accounts` the default allows at least 4 seconds for each
+    instrument at a venue."""
     confirm_above_notional: Money | None = None
     """Notional above which a person must confirm a trade, in the book's currency."""
     confirm_within_s: Seconds = 300
-    """Time that a person has to confirm a trade, in seconds."""
+    """Time that a person has to confirm a trade, in seconds. An unconfirmed trade is then dropped."""
     manual_trades: bool = False
-    """Accept an operator's entries, and all trades that an MCP client requests. An operator can close without it."""
+    """Allow operators to open positions by hand, and AI assistants to request trades through MCP. An operator can close
+    a position even if this is false."""
     log_checks: bool = True
-    """List the checks that passed in each approval, and all that failed in each rejection. Without it, an entry
-    takes less time and space."""
+    """Log every pre-trade check that an approved entry passed, and every check that a rejected entry failed. With
+    false, the checks still run, but backtests are faster and logs smaller."""
     may_rise_to: Annotated[dict[str, Money], MANY] = {}
-    """Highest value that an operator's command may set, by limit. Limits that are not listed cannot be raised."""
+    """How far `quorum control limits` may raise each limit, as in `{order_pct: 30}`. That command cannot raise an
+    unlisted limit above its value in the book."""
     may_fall_to: Annotated[dict[str, Weight], MANY] = {}
-    """Lowest value that an operator's command may set, by lower bound such as `min_cash_pct`. Bounds that are not
-    listed cannot be lowered."""
+    """How far `quorum control limits` may lower each minimum, as in `{min_cash_pct: 5}`. That command cannot lower an
+    unlisted minimum below its value in the book."""
     code: Code | None = None
     """Python file with your own risk checks and breakers, relative to the book."""
 

@@ -10,30 +10,37 @@ from quorum.schemas.book.settings import Count, Section, within
 
 
 class Candidate(Section, frozen=True, kw_only=True):
-    """A model on trial to replace a voter."""
+    """A new model that is on trial, and may replace one of the book's voters if it proves accurate."""
 
     model: str
-    """Name of the candidate, from `models`."""
+    """Name of the model on trial, from the section `models`."""
     replaces: str
-    """Name of the voter that it may replace, from `analysts.models`."""
+    """Name of the voter that the candidate may replace, from `analysts.models`."""
 
 
 class RolloutSettings(Section, frozen=True, kw_only=True):
-    """Models that start in shadow mode, and what they must show to vote."""
+    """How a new model, called a candidate, is introduced in stages.
+
+    A candidate starts in shadow mode, where its answers are scored but do not count. After a first promotion it votes
+    on a share of the questions, and after a second promotion on all of them.
+    """
 
     candidates: Annotated[tuple[Candidate, ...], Meta(max_length=16)] = ()
-    """Models on trial, oldest first. If several may replace the same voter, the last one votes."""
+    """The models on trial, oldest first. If several are entitled to replace the same voter, the last in this list
+    votes."""
     horizon_min: Annotated[int, within(1, 10_080)] = 60
-    """Trading time after which a BUY or SELL is measured, in minutes, whatever horizon the model names. At
-    least one bar."""
+    """Time after which a candidate's BUY or SELL is scored against the price, in minutes of trading time. It is at
+    least one bar. A horizon in the model's own answer is ignored."""
     min_accuracy: Annotated[float, within(0.5, 0.99)] = 0.5
-    """Accuracy that a candidate's whole confidence interval must exceed for a promotion."""
+    """Accuracy that a candidate must prove to be promoted. The lower end of the confidence interval of its accuracy
+    must be above this value."""
     min_outcomes: Count = 50
-    """Number of outcomes that a candidate needs in each stage."""
+    """Number of scored predictions that a candidate needs in each stage before it can be promoted."""
     share_pct: Annotated[int, within(1, 99)] = 20
     """Share of the questions on which a candidate votes after its first promotion, in percent."""
     max_drawdown: Annotated[int, within(2, 10_000)] = 30
-    """Number of outcomes by which a candidate may fall below its best score before it loses its vote. The scores are
-    right minus wrong answers, and its lead over the voter that it replaces."""
+    """How far a candidate's score may fall from its peak before it loses its vote, in scored predictions. Two scores
+    are watched: right minus wrong answers, and the lead over the voter that the candidate replaces."""
     auto_promote: bool = False
-    """Promote without an operator, as a backtest must."""
+    """Promote a candidate as soon as it qualifies, without an operator's command. A backtest has no operator, so it
+    promotes only with this setting."""

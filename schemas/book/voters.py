@@ -36,72 +36,85 @@ AGENT_STEPS, HOSTED_STEPS = 100, 5
 
 
 class ModelSettings(Section, frozen=True, kw_only=True):
-    """A voter: a built-in offline one, a Python function, an agent, a local language model, or a hosted one.
+    """A voter: anything that answers BUY, SELL or HOLD, from a word list to a hosted language model.
 
-    API keys are read only from the environment, which also defines the host that each may be sent to
-    (`connectors.keys`).
+    API keys never go into a book. They are read from environment variables, and the environment also decides to which
+    host each key may be sent.
     """
 
     kind: Literal[
         "vader", "textblob", "trend", "finance", "letters", "coin", "python", "agent", "local", "comprehend", Provider
     ]
-    """Kind of voter. `vader`, `textblob`, `trend`, `finance`, `letters` and `coin` are built in and work offline.
-    `openai` is any server with chat completions, and `openai-responses` any with the Responses API."""
+    """Kind of voter. Six are built in and work offline: `vader`, `textblob`, `finance` and `letters` score the
+    sentiment of texts, `trend` follows moving averages, and `coin` votes at random. `python` and `agent` run your own
+    file, and `local` runs a GGUF model on this machine. `openai` is any server with the chat completions API, and
+    `openai-responses` any with the Responses API. The other kinds call the service of that name."""
     role: Note = ""
-    """What this voter is to look for, in your words. It follows the prompt's instruction."""
+    """An extra instruction for this voter, such as "Look for reasons not to trade". It is added after the instruction
+    that all voters share."""
     inputs: Annotated[tuple[Input, ...], Meta(min_length=1)] = INPUTS
-    """What it sees besides the last price. Without `news` it gets no outside text, nor a tool that returns any."""
+    """What the voter is shown besides the last price. `news` is texts and documents, `fundamentals` is company and
+    economic figures, and `chart` is candles and indicators. Without `news`, no outside text reaches the voter, not even
+    through a tool."""
     cutoff: str = ""
-    """Last day of its training data, such as `2025-01-31`. An arena awards skill only on later days."""
+    """Last day of the model's training data, such as `2025-01-31`. The model may remember earlier prices, so `quorum
+    arena` credits it with skill only on later days."""
     latency_ms: Delay = 200
     """Simulated latency of an offline voter in a replay, in milliseconds. Recorded answers keep their own latency."""
     model_id: str = ""
-    """The provider's name for the model."""
+    """The provider's name for the model, such as `claude-haiku-4-5`."""
     temperature: Annotated[float, within(0.0001, 2, or_zero=True)] | None = None
-    """Sampling temperature; 0 gives the most repeatable answers. Null sends none, because many models do not accept
-    it."""
+    """Sampling temperature, where 0 gives the most repeatable answers. With null, no temperature is sent, because many
+    models reject the parameter."""
     max_reply_tokens: Annotated[int, within(64, 16_384)] | None = None
-    """Maximum length of a reply, in tokens, thinking included. Null allows 1,024 tokens, and 16,384 once a hosted
-    model has used those up by thinking."""
+    """Maximum length of a reply, in tokens, including reasoning tokens. With null, the limit starts at 1,024, and rises
+    to 16,384 if a hosted model spends all 1,024 on reasoning."""
     reasoning_effort: Literal["none", "minimal", "low", "medium", "high", "xhigh", "max"] | None = None
-    """For kinds `openai`, `openai-responses` and `gemini`: how long a reasoning model thinks."""
+    """For kinds `openai`, `openai-responses` and `gemini`: how long a reasoning model thinks. Null leaves that to the
+    provider."""
     seed: Annotated[int, within(0, 2**31 - 1)] | None = None
-    """For kinds `openai` and `gemini`: seed that asks the server for repeatable sampling."""
+    """For kinds `openai` and `gemini`: seed that asks the server for repeatable sampling. Null sends no seed."""
     stream: bool = False
-    """Receive replies as streams, for servers that demand it or close a silent connection. Not for kind `bedrock`."""
+    """Receive replies as streams. Use it for servers that require streaming or close idle connections. Kind `bedrock`
+    does not support it."""
     extra_body: dict[str, Any] = {}
-    """More fields for every request to a hosted model. They cannot change the model, the messages or token limits."""
+    """Additional JSON fields for every request to a hosted model, such as `{top_p: 0.9}`. They cannot change the model,
+    the messages or token limits."""
     guardrail: str = ""
-    """Id of the Bedrock guardrail for every call. Needs `guardrail_version`."""
+    """Id of an Amazon Bedrock guardrail to apply to every call. Set `guardrail_version` too. Empty applies none."""
     guardrail_version: str = ""
     """Version of the Bedrock guardrail."""
     region: str = ""
-    """For kind `bedrock`: the AWS region."""
+    """For kind `bedrock`: the AWS region, such as `us-east-1`."""
     endpoint: str = ""
     """URL to use instead of the provider's own, such as `http://localhost:8000/v1`."""
     api_key_env: str = ""
-    """Environment variable that contains the API key. `QUORUM_KEYS` must bind it to the endpoint's host; empty uses the
-    first variable that is bound to it."""
+    """Name of the environment variable that contains the API key. The variable `QUORUM_KEYS` must allow that key to be
+    sent to the endpoint's host. If empty, the first key that is allowed for the host is used."""
     usd_per_million_prompt_tokens: Amount | None = None
-    """Price of a million prompt tokens, in USD; null uses the list of `genai-prices`."""
+    """Price of a million input tokens, in USD. With null, it is looked up in the package `genai-prices`."""
     usd_per_million_reply_tokens: Amount | None = None
-    """Price of a million reply tokens, in USD; null uses the list of `genai-prices`."""
+    """Price of a million output tokens, in USD. With null, it is looked up in the package `genai-prices`."""
     batch: bool = False
-    """For kinds `openai` and `anthropic`: record through the batch API, for about half the price and within a day."""
+    """For kinds `openai` and `anthropic`: record answers for backtests through the provider's batch API. That costs
+    about half as much, but can take up to a day."""
     max_concurrent: Annotated[int, within(1, 256)] = 16
     """Maximum number of questions that a hosted model or an agent works on at once."""
     max_calls_per_min: Count | None = None
-    """Maximum number of calls per minute; null is no limit."""
+    """Maximum number of calls to this model per minute. Null sets no limit."""
     code: Code | None = None
-    """For kinds `python` and `agent`: the file that defines `vote(question)`."""
+    """For kinds `python` and `agent`: the Python file that defines `vote(question)`, relative to the book."""
     uses: tuple[str, ...] = ()
-    """For kind `agent`: the book's hosted models that it may call. Their cost counts as the agent's."""
+    """For kind `agent`: names of the hosted models in `models` that the agent may call. Their cost is charged to the
+    agent."""
     tools: tuple[Tool, ...] | None = None
-    """What an agent or a hosted model may look up. Null is all but `account` for an agent, and none for a model."""
+    """Tools with which an agent or a hosted model may look up data before it answers. With null, an agent gets every
+    tool except `account`, and a hosted model gets none."""
     max_steps: Annotated[int, within(1, 1_000)] | None = None
-    """Maximum number of tool calls, and of model calls, for one question. Null is 100 for an agent, else 5."""
+    """Maximum number of tool calls for one question. The same limit applies to model calls. Null means 100 for an agent
+    and 5 for a hosted model."""
     weights: Weights | None = None
-    """For kind `local`: the model's GGUF file."""
+    """For kind `local`: the GGUF file with the model's weights, relative to the book."""
 
     @property
     def file(self) -> Code | Weights | None:
@@ -166,7 +179,10 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
 
 class Caps(Section, frozen=True, kw_only=True):
-    """Spending limits in USD. Each call is checked at its worst-case cost before it is made. A missing limit is off."""
+    """Limits on the spending on model calls, in USD.
+
+    A call is made only if its worst-case cost fits within every limit. A limit that is not set is off.
+    """
 
     per_call_usd: Amount | None = None
     """Maximum worst-case cost of one call, in USD."""
@@ -175,17 +191,22 @@ class Caps(Section, frozen=True, kw_only=True):
     per_day_usd: Amount | None = None
     """Maximum spending per UTC day, in USD."""
     per_run_usd: Amount | None = None
-    """Maximum spending since the start of the replay or of the gateway process, in USD."""
+    """Maximum spending in one backtest, in USD. In live trading, it counts from the start of the process that calls the
+    models (the gateway)."""
 
 
 class BudgetSettings(Caps, frozen=True, kw_only=True):
-    """Spending limits for all models together, and per model. Null turns a limit off; at 80 % it raises an alert."""
+    """Limits on the spending on model calls, for all models together and for each model.
+
+    An alert is raised when 80 % of a limit is spent. Null turns a limit off.
+    """
 
     per_day_usd: Amount | None = Decimal(10)
     """Maximum spending per UTC day, in USD. It has a default, so that a forgotten setting cannot cause unlimited
     costs."""
     models: dict[str, Caps] = {}
-    """Spending limits of single models, by name."""
+    """Spending limits of individual models, as in `{claude: {per_day_usd: 2}}`. The keys are names from the section
+    `models`."""
 
 
 def reserved_fields(body: object) -> Iterator[str]:

@@ -22,91 +22,120 @@ Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
 
 
 class PositionChanged(Event, frozen=True, kw_only=True):
-    """A fill, an adjustment, a payment or a corporate action was booked; `cause` is that event. A short is negative."""
+    """A position or the book's cash has changed.
+
+    `cause` is the fill, adjustment, payment or corporate action that was booked.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     order: Name
     """Id of the order that was filled. If no order was involved, the same as `cause`."""
     quantity: Decimal
+    """The position after the change; negative if short."""
     average_price: Amount
     """Average entry price of the open position; 0 when flat."""
     realised_pnl: Decimal
     """Profit or loss realized by this fill, before its fee."""
     fee: Decimal
+    """Fee of this fill."""
     cash: Decimal
+    """The book's cash after the change."""
     total_realised_pnl: Decimal
-    """Profit or loss of the whole book since its start, before fees."""
+    """Realized profit or loss of the whole book since its start, before fees."""
     total_fees: Decimal
+    """All fees that the book has paid since its start."""
     reason: Booked | None = None
-    """What was booked, if it was not a fill."""
+    """What was booked; null for an ordinary fill."""
     rate: Amount | None = None
-    """What one unit of the currency that was paid was worth in the book's; null if they are the same."""
+    """Exchange rate used: the value of one unit of the payment's currency in the book's currency. Null if the two
+    currencies are the same."""
     balances: dict[Name, Decimal] | None = None
-    """Cash by currency, if the book has several. `cash` is their sum at the last rates."""
+    """Cash by currency; null if the book has only one. `cash` is their total at the latest exchange rates."""
     entry_rate: Amount | None = None
-    """Average rate at which cash was exchanged to buy the open position; null if none was."""
+    """Average exchange rate at which cash was converted to buy the open position; null if no cash was converted."""
 
 
 class EquityMarked(Event, frozen=True, kw_only=True):
     """The book's equity at current prices, sampled at regular intervals."""
 
     equity: Decimal
+    """Cash plus the market value of all positions."""
     cash: Decimal
+    """The book's cash."""
     unrealised_pnl: Decimal
-    """Includes what profits in other currencies have gained or lost since they were realized."""
+    """Profit or loss of the open positions. It includes exchange-rate gains and losses on realized profits that are
+    still held in another currency."""
     realised_pnl: Decimal
+    """Realized profit or loss since the book's start, before fees."""
     fees: Decimal
+    """All fees since the book's start."""
     gross_exposure: Amount
     """Sum of the absolute notional of all positions."""
 
 
 class OutcomeMeasured(Event, frozen=True, kw_only=True):
-    """How a prediction turned out. `cause` is the `ClockTicked` that ended its horizon."""
+    """A model's prediction was compared with the price move that followed.
+
+    `cause` is the `ClockTicked` that ended the prediction's horizon.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     prediction: Name
     """Id of the `VerdictGiven` or `ConsensusReached`."""
     model: Name
     """Name of the model; `consensus` for the vote as a whole."""
     action: Action
+    """The model's answer."""
     confidence: Share
+    """How sure the model says it is, from 0 to 1."""
     horizon_ms: PositiveInt
     """Time from the prediction to this measurement."""
     return_pct: float
-    """Change of the instrument's price over that time, before costs."""
+    """Change of the instrument's price over the horizon, in percent and before costs."""
     correct: bool
     """True if the price rose after a BUY or fell after a SELL."""
     best_pct: NonNegativeFloat | None = None
-    """Furthest move in the predicted direction. Like the next three, it is null if the book asks no voters."""
+    """Largest move in the predicted direction during the horizon, in percent. This field, `worst_pct`, `timeframe` and
+    `regime` are null if the book asks no voters."""
     worst_pct: NonPositiveFloat | None = None
-    """Furthest move against the prediction."""
+    """Largest move against the prediction during the horizon, in percent; zero or negative."""
     timeframe: Timeframe | None = None
-    """Class of `horizon_ms` rounded up to minutes, named after its lower bound."""
+    """Bucket of the horizon, after rounding up to minutes. `1h` covers one hour to just under four hours."""
     regime: Regime | None = None
-    """Regime of the instrument when the prediction was made."""
+    """State of the instrument's market when the prediction was made."""
 
 
 class PredictionsScored(Event, frozen=True, kw_only=True):
-    """One week's outcomes of a model, for one instrument, timeframe and regime. Returns are before costs."""
+    """A weekly summary of one model's predictions for one instrument, horizon and market regime.
+
+    Returns are before costs.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     model: Name
+    """The model's name in the book."""
     timeframe: Timeframe
+    """Bucket of the predictions' horizons, as in `OutcomeMeasured`."""
     regime: Regime
+    """State of the market when the predictions were made."""
     since: Time
     """When the first of these outcomes was measured."""
     until: Time
     """End of the period, inclusive."""
     predictions: PositiveInt
-    """Horizons overlap, so this is not a number of independent samples."""
+    """Number of predictions. Their horizons overlap, so they are not independent samples."""
     accuracy: Share
+    """Share of the predictions that were right."""
     gains_pct: NonNegativeFloat
-    """Sum of the moves in the predicted direction."""
+    """Sum of the price moves in the predicted direction, in percent."""
     losses_pct: NonNegativeFloat
-    """Sum of the moves against it."""
+    """Sum of the price moves against the predictions, in percent."""
     profit_factor: NonNegativeFloat | None = None
-    """Gains over losses; null without losses."""
+    """`gains_pct` divided by `losses_pct`; null if there were no losses."""
     mean_confidence: Share
-    """Equals `accuracy` if the model is calibrated."""
+    """Mean confidence that the model stated. For a well-calibrated model, it equals `accuracy`."""
     brier: Share
-    """Mean of (confidence - outcome)^2, with an outcome of 1 or 0."""
+    """Brier score: the mean of (confidence - outcome)^2, where the outcome is 1 if right and 0 if wrong."""

@@ -30,19 +30,19 @@ MAX_RATIO = 100_000
 
 
 class ActionTaken(Event, frozen=True, kw_only=True):
-    """A corporate action of `key` took effect.
+    """A corporate action took effect for the instrument in `key`.
 
-    `occurred_at` lies after the last price before the ex-date, and before the first price on it. A book applies one
-    action of each kind per instrument and UTC day.
+    `occurred_at` must lie between the last price before the ex-date and the first price on the ex-date. A book applies
+    at most one action of each kind per instrument and UTC day.
     """
 
     action: ActionKind
-    """A bankruptcy is a delisting that pays nothing."""
+    """Kind of corporate action. A bankruptcy is a delisting that pays nothing."""
     per_share: PriceOrZero = _NONE
-    """Of a dividend, the cash per share. Of a split, the new shares per old one. Of a delisting, the cash per share, or
-    0 for the last price."""
+    """For a dividend, the cash per share. For a split, the number of new shares per old share, such as 4. For a
+    delisting, the cash paid per share, where 0 means the last price."""
     symbol: Label = ""
-    """Of a rename, the new id of the instrument."""
+    """For a rename, the new id of the instrument."""
 
     def __post_init__(self) -> None:
         """Replace zero with the default object: msgspec leaves defaults off the wire by identity."""
@@ -66,26 +66,32 @@ class ActionTaken(Event, frozen=True, kw_only=True):
 
 
 class ActionApplied(Event, frozen=True, kw_only=True):
-    """The book has applied a corporate action, and its executor must do the same. Report no fill or payment for it.
+    """The book has adjusted its position for a corporate action, and its executor must do the same.
 
-    After a split, restate the earlier orders in new shares as `agents.common.actions.restated` does; they keep their
-    ids. After a delisting, cancel them.
+    The executor must not report a fill or a payment for the action. After a split, it converts the open orders to new
+    shares, as `agents.common.actions.restated` does, and keeps their ids. After a delisting, it cancels them.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     action: Literal["split", "dividend", "delisting"]
+    """Kind of corporate action."""
     held: DecimalChange
-    """Signed position before."""
+    """The position before the action; negative if short."""
     quantity: DecimalChange
-    """Signed position after."""
+    """The position after the action; negative if short."""
     cash: Decimal
-    """The dividend, or the value of the shares that are gone, in the instrument's currency. A short pays it."""
+    """Cash from the action, in the instrument's currency: the dividend, or the value of the shares that were paid out.
+    A short position pays this amount instead of receiving it."""
     price: DecimalPriceOrZero
     """Value of a share after the action; 0 if the book has seen no price."""
     factor: NonNegativeFloat
-    """`price` divided by the last price before."""
+    """Price adjustment factor: `price` divided by the last price before the action."""
     lot_size: DecimalSize
+    """The instrument's quantity step, for rounding converted orders."""
     tick_size: DecimalLevel | None = None
+    """The instrument's price step; null if prices are not rounded."""
     new_shares: PositiveInt = 1
+    """Numerator of the split ratio: 3 in a 3-for-2 split."""
     old_shares: PositiveInt = 1
-    """A split gives `new_shares` for so many."""
+    """Denominator of the split ratio: 2 in a 3-for-2 split."""

@@ -30,71 +30,92 @@ class Command(Event, frozen=True, kw_only=True):
     """A command from an operator to a book. `key` is the book."""
 
     operator: Name
+    """Name of the person or program that sent the command."""
     deployment: Label = ""
-    """Cluster and namespace that a signed command is meant for; any other refuses it."""
+    """Kafka cluster and namespace for which the command was signed. Any other deployment refuses it."""
     signature: Label = ""
     """The operator's signature, in base64. Required if the book lists its operators."""
 
 
 class AnalysisRequested(Command, frozen=True, kw_only=True):
-    """Ask the book's models about an instrument now, within its budget. Their answers decide nothing."""
+    """A command to ask the book's models about an instrument now, for information only.
+
+    The calls count toward the book's budget, but the answers cause no trade.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
 
 
 class BookPaused(Command, frozen=True, kw_only=True):
-    """Take no new risk. Exits and stops still work."""
+    """A command to stop opening or enlarging positions. Exits and stops keep working."""
 
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class BookResumed(Command, frozen=True, kw_only=True):
-    """Allow new risk again."""
+    """A command to allow entries again after a pause, a kill or a tripped circuit breaker."""
 
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TradeRequested(Command, frozen=True, kw_only=True):
-    """Open, reverse or close a position by hand. All but an operator's close need `risk.manual_trades`.
+    """A command to open, reverse or close a position by hand.
 
-    The answer is an `AlertRaised` whose `refuses` is this id, or a `TradeProposed` and risk's decisions on it, whose
-    `request` is this id. A position cannot be added to or closed in part, so `flat` takes no quantity and no prices.
-    A `flat` that has nothing to close, but keeps the strategy from entering, is answered by an `AlertRaised` alone.
+    The book must set `risk.manual_trades`, except when an operator closes a position. A manual trade cannot add to a
+    position or close part of it, so the target `flat` takes no quantity and no prices.
+
+    If the book refuses the command, it writes an `AlertRaised` with the command's id in `refuses`. Otherwise it writes
+    a `TradeProposed` and the risk decisions, with that id in `request`. If `flat` finds no position and only keeps the
+    strategy from entering, the sole response is an `AlertRaised`.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     target: Target
+    """The position that the operator wants."""
     max_quantity: DecimalSize | None = None
-    """The entry has the book's full order size, but no more than this."""
+    """Cap on the entry's quantity. With null, the entry has the book's usual full size."""
     limit_price: Price | None = None
+    """Worst price at which the order may fill; null if it has no limit."""
     stop_price: Price | None = None
-    """Required for an entry unless the book sets `strategy.stop_atr`. If both are set, the nearer stop counts."""
+    """Stop-loss price. An entry needs it unless the book sets `strategy.stop_atr`. If both are set, the nearer stop
+    counts."""
     target_price: Price | None = None
+    """Take-profit price, if the operator wants one."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
     needs_confirmation: bool = False
-    """Nothing changes until a person sends `TradeConfirmed`, however small the trade is."""
+    """If true, the trade waits for a person's `TradeConfirmed`, however small it is."""
 
 
 class UnlockRequested(Command, frozen=True, kw_only=True):
-    """Let the strategy enter an instrument again without a new signal, after a manual trade, a stop or a rejection.
+    """A command that lets the strategy enter an instrument again without waiting for a new signal.
 
-    A portfolio returns to its last weight. The answer is an `AlertRaised`. All limits, breakers and halts still apply.
+    A strategy normally waits for a new signal after a manual trade, a stop-out or a rejection. After this command, a
+    portfolio strategy returns to its last weight. All limits, breakers and halts still apply. The book responds with an
+    `AlertRaised`.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TradeWithdrawn(Command, frozen=True, kw_only=True):
-    """Take back a `TradeRequested` that awaits confirmation, or cancel what is left of its entry.
+    """A command to withdraw a manual trade that awaits confirmation, or to cancel the unfilled rest of its entry.
 
-    The answer is a `TradeRejected`, a `CancelRequested`, or an `AlertRaised` that refuses this command. Exits, and the
-    stop and target of what has filled, are not canceled.
+    Exits are not canceled, and a part that has filled keeps its stop and take-profit. The book responds with a
+    `TradeRejected`, a `CancelRequested`, or an `AlertRaised` that refuses this command.
     """
 
     request: Name
     """Id of the `TradeRequested`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TradeConfirmed(Command, frozen=True, kw_only=True):
@@ -103,145 +124,188 @@ class TradeConfirmed(Command, frozen=True, kw_only=True):
     confirmation: Name
     """Id of the `ConfirmationRequested`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TradeDeclined(Command, frozen=True, kw_only=True):
     """An operator declined the trade that a `ConfirmationRequested` held back."""
 
     confirmation: Name
+    """Id of the `ConfirmationRequested`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TextAccepted(Command, frozen=True, kw_only=True):
-    """An operator released a text that `NewsFlagged` kept from models."""
+    """An operator approved a suspicious text (see `NewsFlagged`), so models may now see it."""
 
     text: Name
     """Id of the text's event."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TextRejected(Command, frozen=True, kw_only=True):
-    """An operator dropped a text that `NewsFlagged` kept from models."""
+    """An operator rejected a suspicious text (see `NewsFlagged`), so models will not see it."""
 
     text: Name
     """Id of the text's event."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class KillSwitchPulled(Command, frozen=True, kw_only=True):
-    """Cancel every working order, close every position, and open nothing until `BookResumed`."""
+    """A command to cancel every open order, close every position, and open nothing until `BookResumed`."""
 
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class WriteOffRequested(Command, frozen=True, kw_only=True):
-    """Take a position out of a real book without a trade, as when the venue has delisted its instrument.
+    """A command to remove a position from a book with a real account, without trading it.
 
-    What the account still holds of it is no longer the book's. The answer is a `ReleaseRequested`, or an `AlertRaised`
-    that refuses this command.
+    It is used, for example, when the venue has delisted the instrument. Whatever the account still holds of the
+    instrument no longer counts as the book's. The book responds with a `ReleaseRequested`, or an `AlertRaised` that
+    refuses this command.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     price: DecimalPriceOrZero
     """The position is booked as closed at this price; 0 if it is worthless."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class RulesChanged(Command, frozen=True, kw_only=True):
-    """Change risk limits. `changes` maps the name of a limit in the book's `risk` section to its new value."""
+    """A command to change limits in the section `risk` of a running book."""
 
     changes: Annotated[dict[Name, Setting], FEW]
+    """New values by the name of the limit, as in `{"order_pct": 5}`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class RulesProposed(Command, frozen=True, kw_only=True):
-    """Ask the operators for a `RulesChanged`. Its only effect is an `AlertRaised`. Needs `risk.manual_trades`."""
+    """A suggestion to change risk limits, which changes nothing by itself.
+
+    The book raises an alert, so that an operator can send a `RulesChanged`. The book must set `risk.manual_trades`.
+    """
 
     changes: Annotated[dict[Name, Setting], FEW]
+    """New values by the name of the limit, as in `{"order_pct": 5}`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class BookChangeRequested(Command, frozen=True, kw_only=True):
-    """Run the book with these settings from now on. The first request creates the book."""
+    """A command to run the book with these settings from now on. The first such command creates the book."""
 
     settings: SettingsText
+    """All settings of the book, as JSON."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
     file: Blob = b""
-    """Settings of the book's file, if this applies its edits at a start; compressed with zlib."""
+    """The settings in the book's YAML file, compressed with zlib. Set only if a starting process sends this command to
+    apply the file's edits."""
     replaces_sha256: Label = ""
-    """Hash of the settings that were edited. If the book has others by now, it refuses the request."""
+    """Hash of the settings on which the change is based. If the book's settings have changed in the meantime, it
+    refuses the command."""
 
 
 class BookRetirementRequested(Command, frozen=True, kw_only=True):
-    """End the book. Its name cannot be used again."""
+    """A command to end the book for good. Its name cannot be used again."""
 
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class BookMoved(Command, frozen=True, kw_only=True):
-    """The book's history has been copied here from an embedded log. Its journal continues after that."""
+    """The book was moved from the local log of `quorum paper` to Kafka.
+
+    Its history has been copied, and its journal continues after the last copied entry.
+    """
 
     entries: PositiveInt
-    """Number of entries that were copied."""
+    """Number of journal entries that were copied."""
     last_at: Time
-    """Time of the last one."""
+    """Time of the last copied entry."""
     last_execution: Label = ""
-    """Id of the last copied record of Quorum's venue executor, which does not start if `fills` loses it."""
+    """Id of the last copied record that Quorum's venue executor wrote. The executor refuses to start if this record is
+    missing from the topic `fills`."""
 
 
 class PastBar(Record, frozen=True, kw_only=True):
-    """The prices of a closed bar that indicators are computed from."""
+    """A historical bar with which a starting book warms up its indicators."""
 
     high: MarketPrice
+    """Highest price of the bar."""
     low: MarketPrice
+    """Lowest price of the bar."""
     close: MarketPrice
+    """Last price of the bar."""
     open: MarketPrice | None = None
-    """Set, like the next two, if the book's questions need more than indicators."""
+    """First price of the bar. Like `volume` and `opened_at`, it is set only if the questions to models show more than
+    indicators, such as candles."""
     volume: NonNegativeFloat | None = None
+    """Volume of the bar."""
     opened_at: TimeOrZero = 0
+    """When the bar opened."""
 
 
 class Reading(Record, frozen=True, kw_only=True):
-    """A number of a published series: see `SeriesPublished`."""
+    """One value of a published data series, such as inflation. See `SeriesPublished`."""
 
     key: Name
+    """The instrument that the series is about, or `market` for all instruments."""
     name: Name
+    """Name of the series."""
     about: Time
+    """The time that the value describes."""
     observed_at: Time
+    """When the value became known."""
     value: float
+    """The published value."""
 
 
 class HistoryGiven(Command, frozen=True, kw_only=True):
-    """Past bars of an instrument, oldest first, to initialize the book's indicators.
+    """Past bars of an instrument, with which a starting book warms up its indicators.
 
-    The book does not trade on them. It ignores them once it has seen as many bars itself, or enough to trade.
+    The book does not trade on these bars. It ignores the event if it has already seen as many bars itself, or enough
+    bars to trade.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     interval_ns: PositiveInt
+    """Length of each bar."""
     bars: Annotated[tuple[PastBar, ...], BARS]
+    """The bars, oldest first."""
     series: Blob = b""
-    """State of an own rule's indicators after the history of all instruments. Only the last event has it."""
+    """State of the indicators of the user's rule after the warm-up of all instruments. Only the last `HistoryGiven` of
+    a warm-up carries it."""
     readings: Annotated[tuple[Reading, ...], FEW] = ()
-    """The latest number of each series that the book's questions show."""
+    """The latest value of each data series that is shown to the book's models."""
     adjusted_until: TimeOrZero = 0
-    """The bars are adjusted for corporate actions up to this time, and the book applies the later ones.
-
-    0 stands for the start of the book.
-    """
+    """Time up to which the bars are already adjusted for corporate actions. The book applies later actions itself. 0
+    means the start of the book."""
 
 
 class BacklogFound(Event, frozen=True, kw_only=True):
-    """The sequencer was down or fell behind.
+    """The book's inputs are late, because the process that orders them (the sequencer) was down or slow.
 
-    The book processes what was observed before `until`, but opens no position on it. A manual `flat` still works.
+    The book catches up on the old inputs, but opens no position on them. An operator can still close a position.
     """
 
     until: Time
+    """End of the backlog. Inputs that were observed before this time cause no entry."""
 
 
 class ClockTicked(Event, frozen=True, kw_only=True):
-    """The time is now `observed_at`. The core learns the time only from events."""
+    """Tells the book that the time is now `observed_at`.
+
+    The trading logic never reads a clock, so deadlines and timers behave the same in a replay as they did live.
+    """
 
 
 def clock_id(book: str, at: int) -> str:

@@ -43,266 +43,349 @@ HALTING: tuple[BreakerAction, ...] = ("stop", "close")
 
 
 class NewsVetted(Event, frozen=True, kw_only=True):
-    """A text passed the checks and may be shown to models. `cause` is the text, or the event that released it."""
+    """A news item or post passed the checks, and may be shown to models.
+
+    `cause` is the text's event. If the text was withheld at first, `cause` is the event that released it.
+    """
 
     source: Label
+    """Author or publisher of the text."""
     sentiment: Score
+    """Sentiment of the text, from -1 (negative) to 1 (positive)."""
     text: Label = ""
-    """Id of the text if `cause` is another event: the text was flagged, and a person or a second source released it."""
+    """Id of the text's event, if the text was withheld and later released. Otherwise empty, because `cause` has that
+    id."""
 
 
 class NewsDiscarded(Event, frozen=True, kw_only=True):
-    """A text was dropped. `cause` is the text, or the command of the person who rejected it."""
+    """A news item or post was dropped, so models do not see it.
+
+    `cause` is the text's event, or the command of the person who rejected it.
+    """
 
     source: Label
+    """Author or publisher of the text."""
     reason: Literal["unknown_source", "duplicate", "stale", "empty", "disguised", "rejected"]
-    """`disguised`: the source's name imitates a known one. `rejected`: a person dropped the text."""
+    """Why the text was dropped. `disguised` means that the source's name imitates a known source, and `rejected` that a
+    person declined the text."""
     text: Label = ""
-    """Id of the text if `cause` is another event."""
+    """Id of the text's event; empty if `cause` has that id."""
 
 
 class NewsFlagged(Event, frozen=True, kw_only=True):
-    """A text is withheld from models until a person or a second source releases it. `cause` is the text."""
+    """A suspicious text is withheld from models until a person approves it or a second source confirms it.
+
+    `cause` is the text's event.
+    """
 
     source: Label
+    """Author or publisher of the text."""
     reason: Literal["no_price_move", "injection", "uncorroborated"]
-    """`no_price_move`: prices do not show what it claims. `injection`: it reads like an instruction to a model.
-    `uncorroborated`: no second source makes the same claim."""
+    """Why the text is suspicious. `no_price_move`: it claims a move that prices do not show. `injection`: it reads like
+    an instruction to a model. `uncorroborated`: no second source makes the same claim."""
     claim: Note
-    """The words that made the claim, the kinds of claims, or the injection rules that matched."""
+    """What raised the suspicion. Depending on `reason`, it is the words that claim a price move, the prompt-injection
+    rules that matched, or the kinds of claim that need a second source."""
     move_pct: float
     """Largest price move in the claimed direction, over the last day or two; 0 if prices were not checked."""
     score: Count = 0
-    """Score of the injection screen."""
+    """Score of the prompt-injection filter. Higher is more suspicious."""
     excerpt: Note = ""
     """Beginning of the text, for the person who decides."""
     expires_at: TimeOrZero = 0
     """Until when the text waits for a person or a second source; 0 if it does not wait."""
     was_vetted: bool = False
-    """The text had passed, because the prices of its time were not known yet."""
+    """True if the text was accepted at first, because the prices needed to check its claim had not arrived yet."""
 
 
 class Vote(Record, frozen=True, kw_only=True):
-    """One model's vote on a question: its verdict, or the reason why there is none (`action` is then HOLD).
+    """One model's vote on a question.
 
-    HOLD with a confidence of 0 is an abstention: the model had nothing to go by and agrees with no one.
+    If the model failed to answer, `action` is HOLD and `failure` says why. HOLD with a confidence of 0 is an
+    abstention, which does not count as agreeing with any other vote.
     """
 
     model: Name
+    """The model's name in the book."""
     action: Action
+    """The model's answer."""
     confidence: Share
+    """How sure the model says it is, from 0 to 1."""
     verdict: Label
     """Id of the `VerdictGiven` or `VerdictFailed`; empty if neither came before the deadline."""
     failure: Label = ""
+    """Why the model gave no usable answer; empty if it answered."""
     weight: PositiveInt | None = None
-    """Weight in thousandths of an equal vote; null if all votes weigh the same."""
+    """Weight of the vote, where 1000 is a normal vote; null if all votes weigh the same."""
     ignored: Note = ""
-    """A stop or target that makes no sense, and why. The vote counts without it."""
+    """Says which stop or take-profit in the answer was ignored as implausible, and why. The vote itself still
+    counts."""
     weights: VotedWeights | None = None
-    """The portfolio that it counts as."""
+    """In a vote on a portfolio: the weights that were counted for this model, as fractions of equity by instrument."""
     keeps: Annotated[tuple[Name, ...], FEW] = ()
-    """Instruments in which it stands for the present weight."""
+    """In a vote on a portfolio: the instruments for which this model counts as keeping the current weight."""
 
 
 class ConsensusReached(Event, frozen=True, kw_only=True):
-    """Enough models agree. HOLD can be a consensus too."""
+    """Enough models gave the same answer to a question. That answer can also be HOLD."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     question: Name
+    """Id of the question that the voters were asked."""
     action: Action
+    """The answer on which the models agree."""
     confidence: Share
     """Mean confidence of the agreeing models, weighted by their votes."""
     agree: Count
+    """Number of models that gave this answer."""
     of: Count
+    """Number of models in the vote."""
     votes: Annotated[tuple[Vote, ...], FEW]
+    """The vote of each model that was asked."""
     fallback: bool = False
     """True if the fallback model decided alone, because others failed or were late."""
     size_hint: Share | None = None
+    """Fraction of the usual position size that the models suggest; null if they suggest none."""
     stop_price: Price | None = None
+    """Stop-loss price that the models suggest, if any."""
     target_price: Price | None = None
+    """Take-profit price that the models suggest, if any."""
     weights: Annotated[dict[Name, float], PER_INSTRUMENT] | None = None
-    """If `instrument` is `portfolio`: the shares of equity to hold. `action` is then HOLD, `agree` counts the answers,
-    and `confidence` is the highest that a majority has."""
+    """In a vote on a portfolio (`instrument` is `portfolio`): the fraction of equity to hold in each instrument.
+    `action` is then HOLD, `agree` is the number of answers, and `confidence` is the highest level that a majority of
+    the answers reach."""
 
 
 class ConsensusFailed(Event, frozen=True, kw_only=True):
-    """Too few models agree, or too few answered. There is no signal, which means HOLD."""
+    """A vote gave no trading signal, because too few models agreed or answered."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     question: Name
+    """Id of the question that the voters were asked."""
     reason: Literal["disagreement", "no_quorum", "abstained", "superseded"]
-    """`no_quorum`: too few models took a side, because some failed or did not answer. `abstained`: too few took a
-    side, and those that failed or did not answer would not have been enough. `superseded`: a newer question about the
-    instrument was decided first."""
+    """Why there is no signal. `disagreement`: the answers differ. `no_quorum`: too few models voted, because some
+    failed or were late. `abstained`: so many models abstained that the rest could not have been enough. `superseded`: a
+    newer question about the instrument was decided first."""
     votes: Annotated[tuple[Vote, ...], FEW]
+    """The vote of each model that was asked."""
 
 
 class QuestionScreened(Event, frozen=True, kw_only=True):
-    """The screening model saw nothing to do, so the others were not asked. There is no vote and no signal.
+    """The cheap model that is asked first (`analysts.screen`) saw no trade, so the other models were not asked.
 
-    `cause` is the screening model's verdict.
+    There is no vote and no signal. `cause` is that model's answer.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     question: Name
+    """Id of the question that the voters were asked."""
     model: Label
-    """The screening model. It answered HOLD or abstained. Empty if the book has too few similar trades to enter."""
+    """Name of the screening model, which answered HOLD or abstained. Empty if the question was skipped because the
+    filter `rag` has too few similar trades to allow an entry anyway."""
     confidence: Share
-    """Confidence of its HOLD; 0 if it abstained."""
+    """Confidence of the screening model's HOLD; 0 if it abstained."""
     spared: Annotated[tuple[Name, ...], FEW]
     """Models that were not asked."""
 
 
 class PositionWanted(Event, frozen=True, kw_only=True):
-    """The book's own rule has turned to another side. The vote and the limits decide what comes of it."""
+    """The book's trading rule has changed sides between long, short and flat.
+
+    Whether a trade follows depends on the models' vote and the risk limits.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     position: float
-    """-1 is a full short position, and 1 a full long one."""
+    """The wanted position, from -1 (fully short) through 0 (flat) to 1 (fully long)."""
     reason: Note
+    """Why the rule wants this position."""
 
 
 class TradeProposed(Event, frozen=True, kw_only=True):
-    """The strategy or an operator wants a position. `reason` explains why; `consensus` is the id of its vote."""
+    """The strategy or an operator proposes a trade, which the risk checks then approve or reject."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     mode: Mode
+    """How the vote and the rule were combined: the book's `strategy.mode`."""
     target: Target
+    """The side of the wanted position."""
     conviction: Share
-    """From 0 to 1; scales the size."""
+    """Strength of the signal, from 0 to 1. It scales the size of the entry."""
     confidence: Share | None = None
-    """For `risk.confidence_threshold`: the vote's confidence, if `conviction` also includes a size hint."""
+    """The vote's confidence, which is compared with `risk.confidence_threshold`. Set only if `conviction` also includes
+    the models' size hint."""
     price: MarketPrice
     """Market price at the time of the proposal."""
     reason: Note
+    """Why the trade is proposed, in words."""
     consensus: Label = ""
+    """Id of the `ConsensusReached` behind the trade; empty if no vote backs it."""
     limit_price: Level | None = None
-    """Worst price at which to enter or, for a `limit_exit`, to leave."""
+    """Worst acceptable price of the entry, or of the exit if `exit_kind` is `limit_exit`; null if there is no limit."""
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
     needs_confirmation: bool = False
+    """Whether a person must confirm the trade, whatever its size."""
     exit_kind: ExitKind | None = None
-    """Set if the book's `exits` call for the trade."""
+    """Which kind of exit calls for the trade, such as a trailing stop or a time limit; null for other trades."""
     adds: bool = False
-    """Whether the trade adds to the open position, or to the entries that are to open it."""
+    """Whether the trade adds to a position that is open, or whose entry orders are still working."""
     weight: float | None = None
-    """Share of equity that a portfolio trades towards."""
+    """For a portfolio strategy: the instrument's target weight, as a fraction of equity."""
     trigger_price: Level | None = None
-    """Price from which a stop entry trades."""
+    """For a stop entry: the price that the market must reach before the order trades."""
 
 
 class StopProposed(Event, frozen=True, kw_only=True):
-    """The rule wants a wider stop for an open position. Risk answers with `StopApproved` or `TradeRejected`."""
+    """The trading rule wants to widen or remove the stop of an open position.
+
+    That increases risk, so the risk checks respond with `StopApproved` or `TradeRejected`.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     stop_price: DecimalLevel | None = None
-    """Null if it wants none."""
+    """The wanted stop price; null to remove the stop."""
 
 
 class StopApproved(Event, frozen=True, kw_only=True):
-    """Risk allows the wider stop. `cause` is its proposal."""
+    """The risk checks allow a stop to be widened or removed. `cause` is the `StopProposed`."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     stop_price: DecimalLevel | None = None
-    """Null if the position is to have none."""
+    """The new stop price; null if the stop is removed."""
 
 
 class Clamp(Record, frozen=True, kw_only=True):
-    """How one limit reduced the size: notional before and after, in the book's currency."""
+    """How one risk limit reduced the size of an entry."""
 
     limit: Name
+    """Name of the limit, such as `max_position_pct`."""
     value: Decimal
+    """Value of the limit."""
     before: Amount
+    """Notional of the entry before the reduction, in the book's currency."""
     after: Amount
+    """Notional of the entry after the reduction."""
     reason: Label = ""
-    """Why, if `limit` is one of the book's own risk checks."""
+    """The explanation that a check in the user's risk file gave; empty for a built-in limit."""
 
 
 class Checked(Record, frozen=True, kw_only=True):
-    """One pre-trade check: its limit, and what it measured in the same unit.
+    """The result of one pre-trade check.
 
-    A limit on size measures the book as it is once the entry has filled; in a rejection, the smallest possible entry.
+    A limit on size is measured as if the entry had already filled. In a rejection, it is measured with the smallest
+    possible entry.
     """
 
     limit: Label
+    """Name of the limit."""
     limit_value: Label = ""
+    """Value of the limit."""
     value: Label = ""
+    """The measured value, in the unit of the limit."""
     reason: Label = ""
     """Why the check failed; empty if it passed."""
 
 
 class Route(Record, frozen=True, kw_only=True):
-    """What an entry would have cost at one venue."""
+    """One venue's price for an entry, in the comparison that picks the cheapest venue."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     price: Amount
     """Last price; 0 if there is none."""
     fee_bps: float
+    """Expected fee at this venue, in basis points."""
     net_price: Amount
     """The price with the fee: added for a buy, subtracted for a sale."""
     excluded: Label = ""
-    """Why the venue could not take the entry."""
+    """Why the venue could not take the entry; empty if it could."""
 
 
 class TradeApproved(Event, frozen=True, kw_only=True):
-    """Risk approved a trade of this size. `clamps` lists every limit that reduced it.
+    """The risk checks approved a proposed trade, at this size.
 
-    `cause` is the proposal. A reversal has two of each: one closes the position, and one opens the new one.
+    `cause` is the `TradeProposed`. A reversal has two proposals and two approvals: the first pair closes the old
+    position, and the second opens the new position.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     proposal: Name
+    """Id of the `TradeProposed`."""
     side: Side
+    """Whether the book buys or sells."""
     quantity: DecimalSize
+    """The approved quantity."""
     price: DecimalPrice
+    """The price at which the trade was sized and checked."""
     reduce_only: bool
     """True if the trade only closes an open position."""
     clamps: Annotated[tuple[Clamp, ...], FEW] = ()
+    """Every limit that reduced the size."""
     stop_price: DecimalLevel | None = None
-    """Stop as a price, if the vote or the rule set one. Otherwise `stop_distance` counts from the price of the
-    entry's first fill. The same holds for the target."""
+    """Stop-loss price, if the vote or the rule named a price. Otherwise see `stop_distance`."""
     target_price: DecimalLevel | None = None
+    """Take-profit price, if the vote or the rule named a price. Otherwise see `target_distance`."""
     stop_distance: DecimalLevel | None = None
+    """Distance of the stop-loss from the price of the entry's first fill, in the quote currency."""
     target_distance: DecimalLevel | None = None
+    """Distance of the take-profit from the price of the entry's first fill, in the quote currency."""
     max_notional: Notional | None = None
-    """Maximum notional of the new position: the tightest of the limits on it, if there is any."""
+    """Maximum notional of the new position under the tightest limit; null if no limit applies."""
     place_by: TimeOrZero = 0
-    """Set on entries, like `expires_at`. See `OrderRequested`."""
+    """For an entry: the latest time at which its order may be sent to the venue; 0 means no limit."""
     expires_at: TimeOrZero = 0
+    """For an entry: when its unfilled quantity expires; 0 means never."""
     limit_price: DecimalLevel | None = None
+    """Worst price at which the order may fill; null if it has no limit."""
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
     style: Label = ""
-    """The execution style, if the entry is sent step by step. Each order has its own approval."""
+    """The book's `execution.style`, if the entry is worked with limit orders over several steps. Each of those orders
+    has its own approval."""
     routes: Annotated[tuple[Route, ...], FEW] = ()
     """The venues that were compared, if the entry was routed. `instrument` was the cheapest."""
     exit_kind: ExitKind | None = None
+    """Which kind of exit calls for the trade, as in `TradeProposed`."""
     adds_to: DecimalSize | None = None
     """Quantity already held, if the entry adds to a position. `max_notional` includes it."""
     checks: Annotated[tuple[Checked, ...], FEW] = ()
     """The limits that an entry passed, if `risk.log_checks` is on."""
     collar_price: DecimalLevel | None = None
-    """Worst price that the price collars allow. An entry at the market is sent with this limit."""
+    """Worst price that the book's price collars allow. A market entry is sent as a limit order at this price."""
     trigger_price: DecimalLevel | None = None
-    """Price from which a stop entry trades."""
+    """For a stop entry: the price that the market must reach before the order trades."""
     stop_pct: DecimalLevel | None = None
-    """Distance of the stop in percent of the first fill. `stop_distance` is then what that is expected to be, and the
-    same holds for the target."""
+    """Distance of the stop-loss in percent of the first fill's price. If it is set, `stop_distance` is only an
+    estimate."""
     target_pct: DecimalLevel | None = None
+    """Distance of the take-profit in percent of the first fill's price. If it is set, `target_distance` is only an
+    estimate."""
 
 
 class TradeRejected(Event, frozen=True, kw_only=True):
-    """Risk rejected a proposal. `limit` is the limit that was broken, `value` the value that broke it.
-
-    For one of the book's own risk checks, they are its name and its reason.
-    """
+    """The risk checks rejected a proposed trade."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     proposal: Name
+    """Id of the `TradeProposed` or `StopProposed`."""
     reason: Note
+    """Why the trade was rejected, in words."""
     limit: Label = ""
+    """Name of the limit that the trade would break, or of the check in the user's risk file that rejected it."""
     limit_value: Label = ""
+    """Value of the limit."""
     value: Label = ""
+    """The measured value that broke the limit. For a check in the user's risk file, the explanation that it gave."""
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
     checks: Annotated[tuple[Checked, ...], FEW] = ()
@@ -312,21 +395,25 @@ class TradeRejected(Event, frozen=True, kw_only=True):
 
 
 class BreakerTripped(Event, frozen=True, kw_only=True):
-    """A circuit breaker tripped or was extended. Its `action` holds until `until`.
+    """A circuit breaker tripped, or a tripped breaker was extended.
 
-    `key` is the book, or the instrument if only that is affected.
+    `key` is the instrument if only one instrument is affected, and otherwise the book.
     """
 
     rule: Breaker
+    """Name of the breaker, such as `drawdown`."""
     limit: float
+    """The breaker's limit."""
     value: float
+    """The measured value, in the unit of the limit."""
     until: TimeOrZero
     """When the breaker resets by itself; 0 if only an operator can reset it."""
     reason: Label = ""
-    """For `custom` and `custom_failed`: the function in `risk.code`, and its reason or its error. Else why the
-    breaker was extended without a breach."""
+    """For the breakers `custom` and `custom_failed`: the function in the user's risk file, with its explanation or its
+    error. For other breakers it is set only if they were extended without a new breach, and says why."""
     action: BreakerAction = "stop"
-    """`stop` blocks entries, `close` also closes positions, `ask` has a person confirm entries, `alert` only warns."""
+    """What the breaker does until it resets. `stop` blocks entries, `close` also closes positions, `ask` makes entries
+    wait for a person's confirmation, and `alert` only warns."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
@@ -335,13 +422,14 @@ class BreakerTripped(Event, frozen=True, kw_only=True):
 
 
 class BreakerReset(Event, frozen=True, kw_only=True):
-    """A circuit breaker was reset."""
+    """A tripped circuit breaker was reset, and no longer restricts trading."""
 
     rule: Breaker
+    """Name of the breaker."""
     reason: Literal["cooldown", "new_day", "operator", "answered"]
-    """`answered`: a silent strategy answers again."""
+    """What reset the breaker. `answered` means that a strategy which had stopped responding responds again."""
     action: BreakerAction = "stop"
-    """The action that ends."""
+    """What the breaker did while it was tripped."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
@@ -350,22 +438,33 @@ class BreakerReset(Event, frozen=True, kw_only=True):
 
 
 class ConfirmationRequested(Event, frozen=True, kw_only=True):
-    """A person must confirm this trade before `expires_at`, because of its size, its request or a breaker."""
+    """A trade waits for a person's confirmation.
+
+    That happens if it exceeds `risk.confirm_above_notional`, if its `TradeRequested` asks for confirmation, or if a
+    breaker with the action `ask` has tripped.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     proposal: Name
+    """Id of the `TradeProposed`."""
     side: Side
+    """Whether the book buys or sells."""
     quantity: DecimalSize
+    """Quantity of the trade."""
     notional: Notional
+    """Notional of the trade."""
     expires_at: Time
+    """When the trade is dropped if nobody has confirmed it."""
     request: Label = ""
     """Id of the `TradeRequested`, if the trade is manual."""
     target: Target | None = None
-    """Set for a manual trade. If it is `flat`, then `side`, `quantity` and `notional` are those of the exit."""
+    """For a manual trade: the wanted position. If it is `flat`, then `side`, `quantity` and `notional` describe the
+    exit."""
     closes: DecimalSize | None = None
     """Quantity of the present position that a manual trade closes once it is confirmed."""
     breaker: Label = ""
-    """The open breaker that has a person confirm entries, if there is one."""
+    """Name of the tripped breaker that requires the confirmation; empty if no breaker does."""
 
     def is_about(self, decision: TradeApproved | TradeRejected) -> bool:
         """Return whether risk's decision is on this trade. The exit of a manual trade has a proposal of its own."""

@@ -10,21 +10,28 @@ from quorum.schemas.fields import FEW, Name, Note, Time
 
 
 class PassagesRetrieved(Event, frozen=True, kw_only=True):
-    """The passages that are nearest to a query, best first. `cause` is the request."""
+    """The result of a search in the book's document library. `cause` is the `PassagesRequested`."""
 
     question: Name
+    """Id of the question that the voters were asked."""
     passages: Annotated[tuple[Passage, ...], FEW] = ()
+    """The passages that match the query, best first."""
     failure: Note = ""
-    """Why the documents could not be searched."""
+    """Why the documents could not be searched; empty if the search worked."""
 
 
 class PassagesRequested(Event, frozen=True, kw_only=True):
-    """A question waits for passages about the instrument `key`, from the documents that are known now."""
+    """A request to search the book's document library for passages about the instrument in `key`.
+
+    A question to the models waits for the result. Only documents that were known at this time are searched.
+    """
 
     question: Name
+    """Id of the question that the voters were asked."""
     query: Note
-    """A line about the market, and one for each of the newest texts."""
+    """The search text: one line that describes the market, and one line for each of the newest texts."""
     deadline_at: Time
+    """When the question stops waiting for passages."""
 
     def answer(self, at: int, passages: tuple[Passage, ...] = (), failure: str = "") -> PassagesRetrieved:
         """Return the answer to this request, observed at a time."""

@@ -74,48 +74,63 @@ OPPOSED = "the book holds the other side"
 
 
 class Trail(Record, frozen=True, kw_only=True):
-    """How far behind the best price the book keeps a stop."""
+    """The distance at which a trailing stop follows the best price."""
 
     distance: DecimalLevel
+    """Distance of the stop from the best price."""
     in_percent: bool = False
     """Whether `distance` is in percent of the best price, and not in the quote currency."""
     after_gain: DecimalLevel | None = None
-    """Distance from the entry's first fill that the price must reach before the stop follows it."""
+    """How far the price must move in the position's favor from the first fill before the stop starts to trail. With
+    null, it trails from the start."""
 
 
 class OrderRequested(Event, frozen=True, kw_only=True):
-    """Place an order. `id` is the client order id.
+    """The book asks its executor to place an order.
 
-    A stop or take-profit becomes a market order once triggered. If it protects an entry, it is active from the entry's
-    first fill and covers what that entry has filled, less what its stops and targets have closed.
+    The event's `id` is the client order id.
 
-    An entry of type `stop` becomes a limit order instead if it has a `limit_price`. It is canceled if it triggers while
-    the book holds the other side.
+    A stop or take-profit becomes a market order once it is triggered. If it protects an entry, it is active from the
+    entry's first fill. It covers the quantity that the entry has filled, minus what the entry's stops and take-profits
+    have already closed.
+
+    A stop entry with a `limit_price` becomes a limit order when it is triggered. A stop entry is canceled if it
+    triggers while the book holds a position on the opposite side.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     side: Side
+    """Whether the book buys or sells."""
     order_type: OrderType
+    """Type of the order."""
     quantity: DecimalSize
+    """Quantity to trade, in shares, coins or contracts."""
     role: OrderRole
+    """What the order is for. An `entry` opens or enlarges a position, and an `exit` reduces or closes it. `stop` is a
+    stop-loss, and `target` a take-profit."""
     approval: Name
     """Id of the `TradeApproved` that allows this order."""
     limit_price: DecimalLevel | None = None
+    """Worst price at which the order may fill; null if it has no limit."""
     trigger_price: DecimalLevel | None = None
+    """Price that triggers a stop or take-profit order."""
     trigger_distance: DecimalLevel | None = None
     """Alternative to `trigger_price` on an order that protects an entry: distance from the price of the entry's
     first fill."""
     trigger_pct: DecimalLevel | None = None
-    """Alternative to `trigger_distance`: percent of that price. The distance is rounded to the nearest tick, half to
-    even, and is at least one."""
+    """Alternative to `trigger_distance`: the distance in percent of the price of the entry's first fill. It is rounded
+    to the nearest tick, half to even, and is at least one tick."""
     protects: Label = ""
-    """Id of the entry whose position this stop or target closes."""
+    """For a stop-loss or take-profit: the id of the entry order whose position it closes."""
     max_notional: Notional | None = None
-    """Set on entries: maximum notional of the position in the quote currency, at the price of any of its fills.
-    Only a book that has neither limits nor an account leaves it out."""
+    """For an entry: the maximum notional of the resulting position, in the quote currency. The limit must hold at the
+    price of every fill. It is null only if the book has neither limits nor an account."""
     reduce_only: bool = False
+    """If true, the order may only reduce the position, and never open or reverse one."""
     place_from: TimeOrZero = 0
-    """Set on entries and exits that wait for the market's next open, or for an `auction`. Hold it until then."""
+    """Earliest time to send the order to the venue; 0 means at once. It is set on entries and exits that wait for the
+    market's next open or for an `auction`."""
     place_by: TimeOrZero = 0
     """Latest time to send the order to the venue; after it, the order expires unsent. 0 means no limit."""
     expires_at: TimeOrZero = 0
@@ -123,18 +138,21 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     post_only: bool = False
     """Set on limit entries that must not take liquidity. The venue rejects the order if it would trade on arrival."""
     replaces: Label = ""
-    """Id of the stop or target that this one takes over from. The desk cancels that once this one is accepted."""
+    """Id of the stop or take-profit that this order replaces. The book cancels the old order once the new order is
+    accepted."""
     exit_kind: ExitKind | None = None
-    """Set on orders that the rule or the book's `exits` call for. The entry of such a stop or target has filled."""
+    """Which kind of exit the order carries out, if the rule or the book's `exits` call for it. A stop or take-profit
+    with this field protects an entry that has already filled."""
     on_news: bool = False
-    """Set if news, a person or another program may have caused the order. It may know more than the last price."""
+    """True if news, a person or another program may have caused the order. Such an order may rest on information that
+    is newer than the last price, so a backtest does not give it the current bar's open."""
     auction: Auction | None = None
-    """Set on an entry or an exit that is meant for the coming opening or closing auction, about 15 minutes before it.
-    If the venue has such orders, send one before its cut-off. Otherwise hold it until `place_from` like any other:
-    that is the open, or 30 s before the close."""
+    """The auction in which an entry or exit should trade; null for an ordinary order. The event is written about 15
+    minutes before the auction. If the venue has auction orders, the executor sends one before the cut-off. Otherwise it
+    sends an ordinary order at `place_from`, which is the open, or 30 seconds before the close."""
     trails: Annotated[tuple[Trail, ...], FEW] = ()
-    """Set on a stop that follows ticks. Executors ignore it, because the book replaces the stop as prices move. The
-    simulated exchange needs it where it has only bars."""
+    """How a stop trails, if the book follows every tick. Only the simulated exchange uses this, to trail inside a bar.
+    Other executors ignore it, because the book replaces the stop as prices move."""
 
     @property
     def auction_at(self) -> int:
@@ -169,62 +187,81 @@ class OrderRequested(Event, frozen=True, kw_only=True):
 
 
 class CancelRequested(Event, frozen=True, kw_only=True):
-    """Cancel the remaining quantity of an order."""
+    """The book asks its executor to cancel the unfilled quantity of an order."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     order: Name
+    """Id of the `OrderRequested`."""
     reason: Note
+    """Why the book cancels the order."""
 
 
 class ReleaseRequested(Event, frozen=True, kw_only=True):
-    """A request to book a position as closed without a trade, because an operator has written it off.
+    """An operator has written a position off, and the executor must record it as closed without trading.
 
-    Cancel its orders as far as the venue allows. Then write a `PositionAdjusted` for the whole position, with the
-    reason `write_off` and this id as its `order`, and end the orders.
+    The executor first cancels the position's orders, as far as the venue allows. It then writes a `PositionAdjusted`
+    for the whole position, with the reason `write_off` and this event's id as `order`. Finally it reports the orders as
+    ended.
     """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     price: DecimalPriceOrZero
+    """Price at which the position is booked as closed; 0 if it is worthless."""
 
 
 class ExecutorRecord(Event, frozen=True, kw_only=True):
     """What an executor writes to `fills`."""
 
     signature: Label = ""
-    """How Quorum's venue executor recognizes its own records on Kafka. Other executors leave it out."""
+    """A signature by which Quorum's venue executor recognizes its own records on Kafka. Other executors leave it
+    out."""
 
 
 class OrderAccepted(ExecutorRecord, frozen=True, kw_only=True):
     """The venue accepted the order."""
 
     order: Name
+    """Id of the `OrderRequested`."""
     venue_order: Label = ""
+    """The venue's own id of the order; empty if it is not known."""
 
 
 class OrderRejected(ExecutorRecord, frozen=True, kw_only=True):
     """The venue rejected the order. Nothing was traded."""
 
     order: Name
+    """Id of the `OrderRequested`."""
     reason: Note
+    """Why the order was rejected."""
 
 
 class OrderFilled(ExecutorRecord, frozen=True, kw_only=True):
-    """The order was filled, partly or completely. `leaves_quantity` is the quantity still open."""
+    """An order was filled, partly or completely."""
 
     order: Name
+    """Id of the `OrderRequested`."""
     side: Side
+    """Whether the book buys or sells."""
     quantity: DecimalSize
+    """Quantity of this fill alone, without the order's earlier fills."""
     price: DecimalPrice
+    """Price of this fill."""
     fee: Decimal
-    """In the quote currency; a negative fee is a rebate."""
+    """Fee of this fill, in the quote currency. A negative fee is a rebate."""
     leaves_quantity: DecimalSizeOrZero
+    """Quantity of the order that is still open. 0 ends the order."""
     liquidity: Literal["maker", "taker"] = _TAKER
+    """`maker` if the order was resting in the order book, and `taker` if it took liquidity."""
     fee_currency: Label = ""
-    """Set if the venue took the fee from a third currency, such as BNB. `fee` is its value in the quote currency."""
+    """The currency in which the venue charged the fee, if it is a third currency such as BNB. `fee` is still stated in
+    the quote currency."""
     market_price: Decimal | None = None
-    """Set by the simulated exchange: the price that the order met, before slippage and rounding to a tick."""
+    """The market price before slippage and rounding to a tick. Only the simulated exchange sets it."""
     rate: Amount | None = None
-    """Set by the simulated exchange if the quote currency is not the book's: what a unit of it was worth then."""
+    """Value of one unit of the quote currency in the book's currency, at the time of the fill. Only the simulated
+    exchange sets it, and only if the currencies differ."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
@@ -236,44 +273,58 @@ class OrderCanceled(ExecutorRecord, frozen=True, kw_only=True):
     """The remaining quantity of the order was canceled."""
 
     order: Name
+    """Id of the `OrderRequested`."""
     reason: Note = ""
+    """Why the order was canceled."""
 
 
 class OrderExpired(ExecutorRecord, frozen=True, kw_only=True):
     """The remaining quantity of the order expired."""
 
     order: Name
+    """Id of the `OrderRequested`."""
 
 
 class FundingPaid(ExecutorRecord, frozen=True, kw_only=True):
-    """The account paid or was paid for holding `key`, or cash. It changes cash and realized PnL, not fees."""
+    """The account paid or received funding, a borrowing fee, a swap or interest.
+
+    `key` is the instrument that was held. The payment changes cash and realized profit, and does not count as a fee.
+    """
 
     amount: Decimal
-    """In the quote currency; negative if the account received it."""
+    """The amount paid, in the quote currency; negative if the account received it."""
     reason: Overnight | None = None
-    """Null for the funding of a perpetual."""
+    """Kind of payment. Null means the funding of a perpetual."""
     currency: Label = ""
-    """Set on interest: the currency of the cash and of `amount`. `key` is then any of the book's instruments."""
+    """For interest: the currency of the cash balance and of `amount`. `key` may then be any of the book's
+    instruments."""
 
 
 class PositionAdjusted(ExecutorRecord, frozen=True, kw_only=True):
-    """The position in `key` changed without a trade. It is booked like a fill at `price` that has no fee.
+    """The position in the instrument `key` changed without a trade.
 
-    A fee in the traded coin takes two events. `OrderFilled` has the full quantity, and as its `fee` the coins charged
-    times its price, unrounded. This event follows with minus those coins at the same price, which returns that amount
-    to cash. After buying 2 at 100 for a fee of 0.002 coins, the book holds 1.998, has paid 200, and has 0.2 in fees.
+    The change is booked like a fill at `price` without a fee.
 
-    Dust, a remainder too small to sell, is written off at price 0: cash stays the same and its cost is a realized loss.
-    The coins remain at the venue but are no longer the book's. Write this before the event that ends the order, or the
-    book tries to sell the remainder again. An operator's write-off is booked in the same way, at the operator's price.
+    A fee that is charged in the traded coin takes two events. Suppose that the book buys 2 coins at 100 and the venue
+    keeps 0.002 coins. `OrderFilled` reports the full quantity of 2 and an unrounded `fee` of 0.002 x 100 = 0.2. This
+    event follows with a quantity of -0.002 at 100, which returns 0.2 to cash. The book then holds 1.998 coins, has paid
+    200, and shows 0.2 in fees.
+
+    Dust, a remainder that is too small to sell, is written off at a price of 0. Cash stays the same, and the cost of
+    the dust becomes a realized loss. The coins remain at the venue but no longer belong to the book. An executor must
+    write this event before the event that ends the order, or the book tries to sell the remainder again. An operator's
+    write-off is booked in the same way, at the operator's price.
     """
 
     quantity: DecimalChange
     """Signed change of the position; it need not be a multiple of the lot size."""
     price: DecimalPriceOrZero
+    """Price at which the change is booked."""
     reason: Literal["fee", "dust", "write_off"]
+    """Why the position changed: a fee in the traded coin, dust, or an operator's write-off."""
     order: Label = ""
-    """The order whose fill cost the fee or left the dust. A rule learns from it that its stop closed the position."""
+    """Id of the order whose fill caused the fee or left the dust. If that order is a stop, the strategy is told that
+    its stop closed the position."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a quantity that no order could close."""

@@ -12,30 +12,40 @@ Ending = Literal["expired", "dismissed", "turned off"]
 
 
 class ReviewRequested(Command, frozen=True, kw_only=True):
-    """Learn from the closed trades now. Needs `lessons.learn`."""
+    """A command to search the book's closed trades now for conditions under which it loses.
+
+    The book must set `lessons.learn`.
+    """
 
 
 class LessonApproved(Command, frozen=True, kw_only=True):
-    """Put a proposed lesson in force."""
+    """A command to apply a proposed lesson, so that entries which meet its conditions are rejected."""
 
     lesson: Name
     """Id of the `LessonProposed`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class LessonDismissed(Command, frozen=True, kw_only=True):
-    """End a lesson, whether it waits or is in force. It is not proposed again for `lessons.ttl_days`."""
+    """A command to drop a lesson (a learned filter on entries), whether it is only proposed or already applied.
+
+    The same lesson is not proposed again for `lessons.ttl_days`.
+    """
 
     lesson: Name
     """Id of the `LessonProposed`."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class TradesReviewed(Event, frozen=True, kw_only=True):
-    """The book has read the latest closed trades in its memory."""
+    """The book has counted its recent closed trades, to see whether there are enough to learn from."""
 
     trades: Count
+    """Number of closed trades that were reviewed."""
     losses: Count
+    """Number of losing trades among them."""
     missing: Count
     """Number of trades that must still close before the next search. If 0, `LossesSearched` follows."""
 
@@ -44,50 +54,63 @@ class LossesSearched(Event, frozen=True, kw_only=True):
     """The book has searched its trades for conditions under which it loses."""
 
     tried: Count
-    """Number of conditions and pairs of conditions with enough of the earlier trades."""
+    """Number of conditions and pairs of conditions that matched enough of the earlier trades to be examined."""
     tested: Count
-    """Number of those that stood out, and were tested on the later trades."""
+    """Number of examined conditions that lost notably, and were then tested out of sample on the later trades."""
     passed: Count
+    """Number of conditions that passed the test on the later trades."""
 
 
 class Sample(Record, frozen=True, kw_only=True):
     """The trades of a period that meet a lesson's conditions, compared with the other trades."""
 
     start: Time
+    """Start of the period."""
     end: Time
+    """End of the period."""
     trades: Count
+    """Number of trades that meet the conditions."""
     wins: Count
+    """Number of winners among the trades that meet the conditions."""
     mean_pct: float
-    """Mean return, net of fees and funding."""
+    """Mean return of the trades that meet the conditions, in percent, after fees and funding."""
     others: Count
+    """Number of the period's other trades."""
     others_mean_pct: float
+    """Mean return of the other trades, in percent."""
 
 
 class LessonProposed(Event, frozen=True, kw_only=True):
-    """Entries under these conditions have lost money, and more than other entries. Nothing is refused yet."""
+    """The book proposes a lesson: to reject entries under conditions in which it has lost money.
+
+    Such entries have also done worse than the book's other entries. Nothing is rejected until a `LessonApplied`
+    follows.
+    """
 
     conditions: Annotated[tuple[Name, ...], FEW]
-    """All must hold, such as `regime=calm` and `side=long`."""
+    """The conditions, such as `regime=calm` and `side=long`. The lesson covers an entry that meets all of them."""
     samples: Annotated[tuple[Sample, ...], FEW]
-    """The earlier trades, on which it was found, and the later ones, on which it was tested."""
+    """The evidence: first the earlier trades in which the lesson was found, then the later trades on which it was
+    tested."""
     p_value: Share
-    """One-sided, on the later trades, multiplied by the number of lessons that were tested on them."""
+    """One-sided p-value on the later trades, multiplied by the number of lessons tested (Bonferroni correction)."""
     expires_at: Time
     """When the lesson ends, approved or not."""
 
 
 class LessonApplied(Event, frozen=True, kw_only=True):
-    """Risk refuses the strategy's entries under a lesson's conditions from now on."""
+    """A lesson is now in force: the strategy's entries that meet its conditions are rejected."""
 
     lesson: Name
     """Id of the `LessonProposed`."""
     operator: Label = ""
-    """Who approved it; empty if the book trusts its lessons."""
+    """Who approved the lesson; empty if `lessons.trust` applied it automatically."""
 
 
 class LessonEnded(Event, frozen=True, kw_only=True):
-    """A lesson no longer waits, and refuses nothing."""
+    """A lesson (a learned filter on entries) has ended. It can no longer be approved, and rejects no entries."""
 
     lesson: Name
     """Id of the `LessonProposed`."""
     reason: Ending
+    """Why the lesson ended."""

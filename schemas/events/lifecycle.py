@@ -10,14 +10,17 @@ class BookChanged(Event, frozen=True, kw_only=True):
     """The book runs with these settings from journal entry `seq` on."""
 
     settings: SettingsText
+    """All settings of the book, as JSON."""
     file: Blob = b""
-    """The request's `file`, with which the next start compares the book's file."""
+    """Copy of `file` from the `BookChangeRequested`. The next start compares the book's YAML file with it to find your
+    edits."""
 
 
 class BookChangeRefused(Event, frozen=True, kw_only=True):
     """A change of the book's settings, or its retirement, was refused. The book continues as before."""
 
     reason: Note
+    """Why the change was refused."""
 
 
 class BookRetired(Event, frozen=True, kw_only=True):
@@ -25,20 +28,24 @@ class BookRetired(Event, frozen=True, kw_only=True):
 
 
 class SoftwareChanged(Event, frozen=True, kw_only=True):
-    """This software decides for the book after journal entry `seq`.
+    """Records which version of Quorum makes the book's decisions after journal entry `seq`.
 
-    The desk's host writes this event; it is not derived from the journal.
+    The process that runs the book writes this event. Unlike a decision, it cannot be recomputed from the journal.
     """
 
     version: Name
+    """Quorum's version number."""
     code_sha256: Name
     """Hash of the modules that make decisions."""
     commit: Label = ""
-    """Its git commit, followed by `-dirty` if it had uncommitted changes; empty if the build does not know it."""
+    """Git commit of the software, followed by `-dirty` if it had uncommitted changes; empty if it is not known."""
     previous_version: Label = ""
+    """Version that ran the book until now; empty when the book starts."""
     previous_code_sha256: Label = ""
+    """`code_sha256` of the previous version."""
     state: Blob = b""
     """Compressed snapshot that the previous software left after entry `seq`; empty when the book starts."""
     state_sha256: Label = ""
+    """Hash of the snapshot."""
     part: Count = 0
-    """A snapshot that is too large for one event is split over several, numbered from 0."""
+    """Which part of the snapshot this event carries, counted from 0. A large snapshot is split over several events."""

@@ -43,10 +43,12 @@ def _below_zero(event: Event, field: str, price: float) -> tuple[str, str] | Non
 
 
 class TradeTicked(Event, frozen=True, kw_only=True):
-    """A trade on the exchange."""
+    """A public trade on the exchange, in the instrument `key`."""
 
     price: MarketPrice
+    """Price of the trade."""
     size: Size
+    """Quantity traded."""
     side: Literal["buy", "sell", "unknown"] = "unknown"
     """Side of the aggressor."""
 
@@ -61,15 +63,20 @@ class TradeTicked(Event, frozen=True, kw_only=True):
 
 
 class QuoteTicked(Event, frozen=True, kw_only=True):
-    """The best bid and ask and, with `depth`, the order book behind them."""
+    """The best bid and ask of the instrument `key`, and optionally the deeper levels of its order book."""
 
     bid: MarketPrice
+    """Best bid price. It must not be above `ask`."""
     ask: MarketPrice
+    """Best ask price."""
     bid_size: SizeOrZero
+    """Quantity at the best bid."""
     ask_size: SizeOrZero
+    """Quantity at the best ask."""
     depth: Depth = ()
-    """Bid, ask, bid size and ask size of the second level, then of the third, and so on. A side that has run out of
-    levels has zeros. It is a snapshot, never a change, so a lost quote spoils no later one."""
+    """The deeper levels as a flat list: bid, ask, bid size and ask size of the second level, then of the third, and so
+    on. A side with fewer levels is padded with zeros. Each quote is a full snapshot, so a lost quote does not corrupt
+    later quotes."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a crossed quote, and levels that are out of order."""
@@ -88,13 +95,17 @@ class BarClosed(Event, frozen=True, kw_only=True):
     """An OHLCV bar closed. `occurred_at` is the end of the bar."""
 
     open: MarketPrice
+    """First price of the bar."""
     high: MarketPrice
+    """Highest price of the bar."""
     low: MarketPrice
+    """Lowest price of the bar."""
     close: MarketPrice
+    """Last price of the bar."""
     volume: SizeOrZero
     """Volume traded, in base units."""
     interval_ns: PositiveInt
-    """Length of the bar; a whole number of seconds."""
+    """Length of the bar, in nanoseconds. It must be a whole number of seconds."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse prices outside the bar's range, and a length with a fraction of a second."""
@@ -109,7 +120,10 @@ class BarClosed(Event, frozen=True, kw_only=True):
 
 
 class FundingSettled(Event, frozen=True, kw_only=True):
-    """A perpetual charged funding at `occurred_at`. The simulated exchange answers with `FundingPaid`."""
+    """The funding rate that a perpetual settled at `occurred_at`.
+
+    If the book holds a position, the simulated exchange books the payment as a `FundingPaid`.
+    """
 
     rate: FundingRate
     """Share of the notional that longs paid to shorts for this period: 0.0001 is 0.01 %. Negative if shorts paid."""
@@ -121,15 +135,18 @@ class FundingSettled(Event, frozen=True, kw_only=True):
 
 
 class SeriesPublished(Event, frozen=True, kw_only=True):
-    """A number about the time `occurred_at` became known. Its key is an instrument, or `market` for all of them.
+    """A value of a data series, such as inflation or a company's revenue, was published.
 
-    A revision has the same `occurred_at`, a later `observed_at` and an id of its own.
+    `occurred_at` is the time that the value describes, and `observed_at` is when it became known: March's inflation is
+    dated 1 March, and known in April. `key` is an instrument, or `market` for all instruments. A revision has the same
+    `occurred_at`, a later `observed_at` and a new id.
     """
 
     name: Name
-    """A strategy reads the number as `series(name)`."""
+    """Name of the series. A strategy reads it as `series(name)`."""
     reading: float
-    """The number. It is not called `value`, which in a lake is the whole Kafka record."""
+    """The published value. The field is not called `value`, because SQL on a lake uses that name for the whole Kafka
+    record."""
 
 
 MARKET_EVENTS: tuple[type[Event], ...] = (BarClosed, TradeTicked, QuoteTicked)

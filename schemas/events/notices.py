@@ -33,30 +33,39 @@ NoticeKind = Literal[
 
 
 class NoticeQueued(Event, frozen=True, kw_only=True):
-    """An alert waits for delivery. `key` is its id, and `cause` the event that it reports, if there is one."""
+    """An alert was queued for delivery to channels such as Telegram.
+
+    `key` is the alert's id. `cause` is the event that the alert reports, if there is one.
+    """
 
     kind: NoticeKind
+    """Category of the alert, by which it is routed to channels."""
     severity: Severity
+    """How urgent the alert is."""
     text: Note
+    """The message."""
     channels: Annotated[tuple[Name, ...], FEW] = ()
-    """Channels that must receive it; empty if no route matched."""
+    """Channels that must receive the alert; empty if no route matched."""
     incident: Label = ""
-    """Name of the lasting condition that begins or ends; empty for a single event."""
+    """Name of the ongoing problem, such as an outage, whose start or end the alert reports. Empty for a one-off
+    alert."""
     resolves: bool = False
-    """Whether the condition has ended."""
+    """True if the alert reports the end of its `incident`."""
     expires_at: TimeOrZero = 0
-    """When the trade lapses, if `cause` is a `ConfirmationRequested`."""
+    """If the alert asks a person to confirm a trade: the deadline for that confirmation."""
 
 
 class DeliveryChanged(Event, frozen=True, kw_only=True):
-    """A notice is about to be sent to a channel, or the channel has accepted it. `cause` is the notice."""
+    """Records the progress of sending an alert to one channel. `cause` is the `NoticeQueued`."""
 
     channel: Name
+    """Name of the channel."""
     state: Literal["started", "delivered"]
+    """`started` just before the alert is sent, and `delivered` once the channel has accepted it."""
 
 
 class AlertsScanned(Event, frozen=True, kw_only=True):
-    """Every alert before these offsets has been queued."""
+    """A checkpoint of the alerts worker: it has queued the alerts for all records before these offsets."""
 
     offsets: Annotated[dict[Name, Count], FEW]
     """Next offset to read, by `topic/partition`."""

@@ -15,119 +15,146 @@ class AlertRaised(Event, frozen=True, kw_only=True):
     """Something needs an operator's attention."""
 
     severity: Severity
+    """How urgent the alert is."""
     text: Text
+    """The message."""
     refuses: Label = ""
-    """Id of the command or the targets that were refused; `text` says why."""
+    """Id of the command or the `TargetsStated` that the book refused, if the alert reports a refusal. `text` says
+    why."""
     kind: NoticeKind | None = None
-    """What a desk's alert is routed as. One of the kind `breaker` only repeats a `BreakerTripped`."""
+    """Category by which the alert is routed to channels. An alert of the kind `breaker` only repeats a
+    `BreakerTripped`."""
 
 
 class ProcessingFailed(Event, frozen=True, kw_only=True):
-    """An agent raised an exception. The book has stopped at `seq`; no event is skipped.
+    """Quorum's trading logic raised an exception, and the book has stopped at journal entry `seq`.
 
-    `cause` is the event that the agent failed on.
+    The book never skips an event that it cannot process. `cause` is that event.
     """
 
     agent: Name
+    """Name of the component that failed."""
     error: Text
+    """The error message."""
 
 
 class StateSaved(Event, frozen=True, kw_only=True):
-    """A snapshot of the desk's state after journal entry `seq`."""
+    """A snapshot of a book's trading state after journal entry `seq`, from which a restart can continue."""
 
     state: bytes
-    """Workers read their own snapshots beyond this bound, and split those that exceed a record of the topic."""
+    """The encoded snapshot. It may exceed the size limit in the JSON Schema. A snapshot that is too large for one Kafka
+    record is split over several."""
     state_sha256: Name
+    """Hash of the snapshot."""
 
 
 class AccountSaved(StateSaved, frozen=True, kw_only=True):
-    """A snapshot of the paper executor's account of a book after journal entry `seq`."""
+    """A snapshot of a book's simulated account in paper trading, after journal entry `seq`."""
 
 
 class StrategySaved(StateSaved, frozen=True, kw_only=True):
-    """A snapshot of a live strategy, and of its replica of the desk, after journal entry `seq`."""
+    """A snapshot of a live strategy, including its copy of the book's state, after journal entry `seq`."""
 
 
 class PositionValue(Record, frozen=True, kw_only=True):
     """An open position at its latest price."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     price: float
+    """The instrument's latest price."""
     priced_at: TimeOrZero
-    """When that price occurred at its source."""
+    """Timestamp of the latest price at its source."""
     unrealised_pnl: Decimal
-    """In the book's currency."""
+    """Unrealized profit or loss of the position, in the book's currency."""
 
 
 class BookValue(Record, frozen=True, kw_only=True):
-    """A book at its latest prices, whether those came from bars, quotes or trades."""
+    """The value of a book at the latest prices, whether they came from bars, quotes or trades."""
 
     equity: Decimal
+    """Cash plus the market value of all positions."""
     profit: Decimal
-    """Since the book began, after fees."""
+    """Profit or loss since the book began, after fees."""
     priced_at: TimeOrZero = 0
-    """Time of the oldest of its positions' prices, or in a flat book of its instruments'; 0 if it has none."""
+    """Timestamp of the oldest price in this valuation. A book without positions uses the latest prices of all its
+    instruments. 0 if there is no price yet."""
     stale: Annotated[tuple[Name, ...], FEW] = ()
     """Instruments that have no current price although their market is open; at most the first 20."""
     stale_count: Count = 0
+    """Total number of instruments without a current price, including those that `stale` omits."""
     opens_at: TimeOrZero = 0
-    """If all its markets are closed, when the first one opens; otherwise 0."""
+    """If all of the book's markets are closed, when the first of them opens; otherwise 0."""
     positions: Annotated[tuple[PositionValue, ...], FEW] = ()
-    """At most the first 20."""
+    """The open positions; at most the first 20."""
 
 
 class JournalProcessed(Event, frozen=True, kw_only=True):
-    """A desk has processed the journal up to and including `seq` and published everything that follows from it."""
+    """A progress report: the book has processed its inputs up to and including journal entry `seq`.
+
+    All decisions that follow from those inputs have been published.
+    """
 
     due: TimeOrZero = 0
-    """When the desk next needs a `ClockTicked`; 0 if it needs none."""
+    """When the book's next timer is due, so that it needs a `ClockTicked`; 0 if no timer is set."""
     orders: Count = 0
-    """Number of orders and cancels that the book has requested since its first entry."""
+    """Number of orders and cancels that the book has requested since it started."""
     requests: Count = 0
-    """Number of the book's events on `verdict-requests` since its first entry."""
+    """Number of events that the book has written to the topic `verdict-requests` since it started."""
     bars_needed: Count = 0
     """Number of bars that must still close before every instrument has enough history for the book's rule."""
     warm_at: TimeOrZero = 0
-    """When those bars will have closed, if none is missing; 0 if no more are needed."""
+    """When the warm-up will end if no bar is missing; 0 if it has ended."""
     gross_quantity: Amount | None = None
-    """Sum of the absolute quantities of the book's positions: a checksum for readers of `portfolio`."""
+    """Sum of the absolute quantities of the book's positions. Readers of the topic `portfolio` can use it as a
+    checksum."""
     working_orders: Count = 0
-    """Number of the book's orders that have not ended, whether or not `orders` still has them."""
+    """Number of the book's open orders, including any that the topic `orders` no longer retains."""
     manual: Annotated[tuple[Name, ...], FEW] = ()
     """Instruments that the strategy leaves alone because of a manual trade; at most the first 20."""
     locked: Annotated[tuple[Name, ...], FEW] = ()
-    """Flat instruments in which it awaits a new signal before it enters a side again; at most the first 20."""
+    """Instruments without a position in which the strategy needs a new signal before it enters the same side again, as
+    after a stop-out; at most the first 20."""
     positions: dict[Name, Decimal] | None = None
-    """Signed quantities by instrument; null if there are more than 20. They overrule those on `portfolio`."""
+    """Positions by instrument, negative if short; null if there are more than 20. If they differ from the topic
+    `portfolio`, these quantities are the right ones."""
     valuation: BookValue | None = None
-    """Null before the book has settings."""
+    """The book's current value; null until the book has received its settings."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):
-    """The executor of one of a book's accounts is running. It reports every 5 s; `cause` identifies the process."""
+    """A heartbeat from the executor, the process that sends a book's orders to one account.
+
+    It is written every 5 seconds. `cause` identifies the process.
+    """
 
     venue: Name
+    """The account's venue."""
     problem: Note = ""
-    """Why it cannot trade normally; empty if it can."""
+    """Why the executor cannot trade normally; empty if it can."""
     has_difference: bool = False
-    """Whether the problem is a difference between book and venue, which `DifferenceFound` reports too."""
+    """True if the problem is a mismatch between the book's records and the venue's. `DifferenceFound` reports it
+    too."""
     only_bans_entries: bool = False
-    """Whether book and venue agree, and only the settings rule out entries."""
+    """True if the book's records match the venue's, and the only problem is that the settings forbid entries."""
     counted_at: TimeOrZero = 0
-    """When it last began to read the venue's holdings and open orders in the book's instruments; 0 if it has not."""
+    """When the executor last began to read the account's holdings and open orders in the book's instruments; 0 if it
+    never has."""
     left: Note = ""
-    """Those of them that are or may be the book's."""
+    """The holdings and open orders at the venue that belong, or may belong, to the book, in words."""
     others: Note = ""
-    """Those of them that are the account owner's."""
+    """The holdings and open orders at the venue that belong to the account's owner and not to the book, in words."""
 
 
 class RecordRefused(Event, frozen=True, kw_only=True):
-    """A record was refused: its bytes, its position and the reason."""
+    """A dead letter: an incoming record that Quorum refused, kept so that you can inspect it."""
 
     payload: Blob
+    """The record's bytes."""
     position: Name
-    """`topic/partition/offset`, or `file:line`."""
+    """Where the record came from, as `topic/partition/offset` or `file:line`."""
     reason: Note
+    """Why the record was refused."""
 
 
 def failure_of(book: str, error: StoppedError, now: int) -> ProcessingFailed:

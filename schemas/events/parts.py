@@ -16,120 +16,174 @@ Column = Annotated[tuple[float, ...], FEW]
 
 
 class CitingPart(Record, frozen=True, kw_only=True, tag_field="part"):
-    """A part that reflects events."""
+    """A part of a prompt that is built from logged events."""
 
     cites: Name
-    """Id of the latest event that it reflects."""
+    """Id of the latest event on which this part of the prompt is based."""
     observed_at: Time
+    """When the cited event became known."""
 
 
 class TermsPart(CitingPart, frozen=True, kw_only=True, tag="terms"):
-    """What a vote is for. A field that the prompt does not show is left out, so that it cannot change the hash."""
+    """The part of a prompt that gives the terms of the vote, such as its horizon and the trading costs.
+
+    Fields that the prompt does not show are omitted. They would otherwise change the hash by which recorded answers are
+    found.
+    """
 
     bar_s: Count = 0
+    """Length of the book's bars, in seconds."""
     periods: Annotated[tuple[PositiveInt, ...], FEW] = ()
-    """Of the fast EMA, the slow EMA, the RSI and the ATR, in bars."""
+    """Periods of the fast EMA, the slow EMA, the RSI and the ATR, in bars."""
     horizon_min: Count = 0
-    """Trading time for which a vote is in force, and after which it is scored unless it names another."""
+    """How long the vote stays in force, in minutes of trading time. It is scored after this time, unless the model
+    names another horizon."""
     every_min: Count = 0
+    """Interval between regular questions, in minutes."""
     round_trip_bps: float | None = None
-    """Fees, spread and taxes of buying and selling at the market, without slippage or a minimum fee."""
+    """Cost of buying and then selling at the market, in basis points. It includes fees, spread and taxes, but not
+    slippage or a minimum fee."""
     shortable: bool = False
+    """Whether the instrument may be sold short."""
     rule: Literal["long", "short", "flat", "undecided"] | None = None
-    """What the book's rule wants."""
+    """The position that the book's trading rule currently wants."""
     name: Label = ""
-    """The instrument's name. A masked question has none."""
+    """The instrument's common name; empty if `analysts.mask` hides it."""
     asked_at: TimeOrZero = 0
-    """The minute of the question. Ages count up to it."""
+    """Time of the question, to the minute. The ages that the prompt shows are relative to this time."""
     opens_in_min: Count = 0
-    """Time until the market opens; 0 while it is open."""
+    """Minutes until the market opens; 0 while it is open."""
     zone: Label = ""
-    """Time zone in which the question's date is shown. A masked question has none, and shows no date."""
+    """Time zone in which the question's date is shown; empty if `analysts.mask` hides the date."""
 
 
 class CandlesPart(CitingPart, frozen=True, kw_only=True, tag="candles"):
-    """The latest candles of an instrument, oldest first, adjusted for splits and dividends like the indicators."""
+    """The part of a prompt with an instrument's latest candles, oldest first and adjusted for corporate actions."""
 
     slot: Name
-    """The slot of the prompt that it fills."""
+    """The placeholder in the prompt's template that these candles fill."""
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     bar_s: PositiveInt
+    """Length of each candle, in seconds."""
     last_price: float
+    """The instrument's latest price."""
     opened_s: Annotated[tuple[Count, ...], FEW] = ()
-    """When each candle opened, in seconds since 1970. A masked question has no times."""
+    """When each candle opened, in seconds since 1970; empty if `analysts.mask` hides times."""
     days: Annotated[tuple[Count, ...], FEW] = ()
-    """The first trading day of each candle of a day or more, in days since 1970, if the question shows dates."""
+    """For daily or longer candles: the first trading day of each, in days since 1970. Empty if the question shows no
+    dates."""
     open: Column = ()
+    """Open of each candle."""
     high: Column = ()
+    """High of each candle."""
     low: Column = ()
+    """Low of each candle."""
     close: Column = ()
+    """Close of each candle."""
     volume: Column = ()
+    """Volume of each candle."""
     is_forming: bool = False
-    """Whether the last candle lacks some of the book's bars, because its period has not ended."""
+    """True if the last candle is incomplete, because its period has not ended."""
 
 
 class ValuePart(CitingPart, frozen=True, kw_only=True, tag="value"):
-    """An indicator or a published series."""
+    """The part of a prompt with the current value of an indicator or of a published data series."""
 
     slot: Name
+    """The placeholder in the prompt's template that this value fills."""
     value: float | None = None
-    """None while it has none."""
+    """The value; null if there is none yet, as during an indicator's warm-up."""
     masked: float | None = None
-    """The indicator on masked candles."""
+    """The indicator's value on the rescaled prices that a model sees with `analysts.mask`."""
     about: TimeOrZero = 0
-    """The time that a published number is about."""
+    """For a published series: the time that the value describes."""
 
 
 class ReturnsPart(CitingPart, frozen=True, kw_only=True, tag="returns"):
-    """The returns of the instrument and of its market up to their last closed bars, as fractions."""
+    """The part of a prompt that compares the instrument's recent returns with the market's.
+
+    Returns are fractions (0.01 is 1 %), and end at the last closed bar.
+    """
 
     market: Label = ""
-    """The instrument that stands for the market; empty if that is the mean of `peers` others, or masked."""
+    """The instrument that represents the market. Empty if the market is a mean of other instruments, or if
+    `analysts.mask` hides its name."""
     peers: Count = 0
+    """Number of instruments that were averaged, if the market is a mean."""
     bars: Annotated[tuple[PositiveInt, ...], FEW]
     """Number of the book's bars that each return spans."""
     own: Column
+    """The instrument's return over each span in `bars`."""
     of_market: Column
+    """The market's return over each span in `bars`."""
 
 
 class FigurePart(CitingPart, frozen=True, kw_only=True, tag="figure"):
-    """The latest known value of a figure from a company's statements, or about the economy. A mask removes it."""
+    """The part of a prompt with the latest known value of a company's financial figure or an economic figure.
+
+    It is omitted if `analysts.mask` is on.
+    """
 
     label: Name
+    """Name of the figure."""
     period: Period
+    """What the figure covers. `balance` is a balance-sheet item, and `economy` an economic series."""
     about: Time
     """The end of the period, or the figure's date."""
     value: float
+    """Value of the figure."""
     year_before: float | None = None
+    """The same figure a year earlier; null if it is not known."""
 
 
 class VotePart(CitingPart, frozen=True, kw_only=True, tag="vote"):
-    """An earlier vote on the instrument. Only the model that gave it sees it."""
+    """The part of a prompt that reminds a model of its own earlier vote on the instrument.
+
+    Other models do not see it.
+    """
 
     model: Name
+    """The model's name in the book."""
     action: Action
+    """The model's answer."""
     confidence: Share
+    """How sure the model says it is, from 0 to 1."""
     return_pct: float | None = None
-    """The instrument's return over the vote's horizon; None until it is measured."""
+    """The instrument's return over the vote's horizon, in percent; null until it has been measured."""
 
 
 class AccountPart(CitingPart, frozen=True, kw_only=True, tag="account"):
-    """The position and the account, at the cited price. A masked question has no quantity, equity or currency."""
+    """The part of a prompt that shows the book's position and account.
+
+    With `analysts.mask`, it omits quantity, equity and currency.
+    """
 
     position_pct: float
     """Signed notional of the position, in percent of equity."""
     cash_pct: float
+    """Cash, in percent of equity."""
     positions: Count
     """Number of instruments in which the book has a position."""
     entry_price: float | None = None
+    """Average entry price of the position; null if there is no position."""
     quantity: float | None = None
+    """Quantity of the position."""
     equity: float | None = None
+    """The book's equity."""
     currency: Label = ""
+    """The book's currency."""
 
 
 class Passage(CitingPart, frozen=True, kw_only=True, tag="passage"):
-    """A piece of a document, always quoted. `observed_at` is when the document became known."""
+    """An excerpt of a document, which a prompt presents as a quotation.
+
+    `observed_at` is when the document became known.
+    """
 
     source: Label
+    """Author or publisher of the text."""
     title: Label
+    """Title of the document."""
     text: Note
+    """The excerpt."""

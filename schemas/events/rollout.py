@@ -13,61 +13,80 @@ VOTING: tuple[Stage, ...] = ("share", "full")
 
 
 class PromotionRequested(Command, frozen=True, kw_only=True):
-    """Move a candidate to its next stage. The book refuses unless the candidate's record allows it."""
+    """A command to move a model on trial to its next stage: voting on some questions, and then on all.
+
+    The book refuses unless the model's track record meets the requirements in the section `rollout`.
+    """
 
     model: Name
+    """The model's name in the book."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class DemotionRequested(Command, frozen=True, kw_only=True):
-    """Take a candidate's vote away. It returns to shadow mode."""
+    """A command to return a model on trial to shadow mode, where its answers are scored but do not count."""
 
     model: Name
+    """The model's name in the book."""
     reason: Note = ""
+    """The operator's explanation, for the log."""
 
 
 class Performance(Record, frozen=True, kw_only=True):
-    """A candidate's record. An outcome is one horizon's worth of rounds in which it said BUY or SELL."""
+    """The track record of a candidate, which is a model on trial to replace a voter (the incumbent)."""
 
     outcomes: Count
+    """Number of scored predictions. Overlapping BUY or SELL answers count as one outcome per horizon."""
     accuracy: Share
+    """Share of the outcomes in which the candidate was right."""
     low: Share
-    """With `high`: a 95 % interval of `accuracy` that holds however often one looks."""
+    """Lower end of a 95 % confidence interval of `accuracy`. The interval stays valid however often it is checked."""
     high: Share
+    """Upper end of the confidence interval."""
     one_sided: Share
-    """Accuracy of always BUY or always SELL on the same outcomes, whichever is higher in each instrument."""
+    """Baseline accuracy: that of always answering BUY or always SELL, whichever did better in each instrument."""
     lead: float
-    """Right minus wrong answers of the candidate, less those of its present incumbent on the same questions, halved."""
+    """The candidate's lead over the incumbent on the same questions. Each scores its right minus its wrong answers, and
+    the lead is half of the difference between the scores."""
     drawdown: NonNegativeFloat
-    """How far right minus wrong answers have fallen from their peak."""
+    """How far the candidate's score (right minus wrong answers) has fallen from its peak."""
     lag: NonNegativeFloat
     """How far `lead` has fallen from its peak."""
     rounds: Count
-    """Rounds in which the candidate or the incumbent answered."""
+    """Number of rounds of questions in which the candidate or the incumbent answered."""
     missed: Count
-    """Those of them in which the candidate failed or was late."""
+    """Number of rounds in which the candidate failed or answered late."""
 
 
 class CandidateScored(Event, frozen=True, kw_only=True):
-    """A round of questions to a candidate and its incumbent has been measured."""
+    """The track record of a model on trial (a candidate) was updated after a round of questions."""
 
     model: Name
+    """The model's name in the book."""
     incumbent: Name
+    """Name of the voter that the candidate may replace."""
     stage: Stage
+    """The candidate's current stage, as in `ModelStageChanged`."""
     performance: Performance
+    """The updated track record."""
     objection: Note = ""
-    """Why it cannot be promoted now; empty if it can."""
+    """Why the candidate cannot be promoted now; empty if it can."""
 
 
 class ModelStageChanged(Event, frozen=True, kw_only=True):
-    """A candidate was added, promoted, demoted, stopped or removed. The stage applies from the next question."""
+    """A model on trial was added, promoted, demoted, stopped or removed, with effect from the next question."""
 
     model: Name
+    """The model's name in the book."""
     version: Label
-    """SHA-256 of its file, or else its provider's name for it, or its kind."""
+    """Identifies the model: the SHA-256 of its file, or else its provider's name for it, or else its kind."""
     stage: Stage
+    """The new stage. In `shadow`, the model is scored but has no vote. In `share` it votes on some questions, and in
+    `full` on all."""
     reason: Note
+    """Why the stage changed."""
     operator: Label = ""
-    """Who asked for it; empty if the book's rules did."""
+    """Who asked for the change; empty if the book made it automatically."""
     performance: Performance
-    """The record that led to the change."""
+    """The track record that led to the change."""

@@ -17,12 +17,14 @@ HOST_PREFIX = "host/"
 
 
 class Levels(Record, frozen=True, kw_only=True):
-    """Where a position is closed. Null leaves a level where it is, and 0 removes it."""
+    """The stop-loss and take-profit of a position. Null leaves a level unchanged, and 0 removes it."""
 
     stop: PriceOrZero | None = None
+    """Stop-loss price."""
     stop_pct: Percentage | None = None
     """Alternative to `stop`: its distance from the average fill price, in percent."""
     take_profit: PriceOrZero | None = None
+    """Take-profit price."""
     take_profit_pct: Price | None = None
     """Alternative to `take_profit`: its distance from the average fill price, in percent."""
     trail_pct: Percentage | None = None
@@ -44,19 +46,25 @@ class Levels(Record, frozen=True, kw_only=True):
 
 
 class Leg(Record, frozen=True, kw_only=True):
-    """The whole position to hold once a price is reached, or at once if the leg has no price."""
+    """One step of a target: the total position to hold once a price is reached.
+
+    A leg without a price or an auction is traded at once.
+    """
 
     size: float
-    """In the target's unit; negative for a short position."""
+    """The total position after this leg, not the quantity to trade. It is in the `unit` of the `TargetsStated`, and
+    negative for a short position."""
     limit: Price | None = None
+    """Limit price; null for a market order."""
     trigger: Price | None = None
-    """Price that the market must reach before the leg enters."""
+    """For a stop entry: the price that the market must reach before the leg trades."""
     reduces: bool = False
-    """Whether a leg with a limit is an exit. Otherwise "half at 110" would buy if less than half is held."""
+    """True if a leg with a limit may only reduce the position. Without this, "hold half a position at 110" would buy if
+    less than half is held."""
     levels: Levels | None = None
-    """They apply to the whole position once the leg is reached."""
+    """Stop-loss and take-profit that apply to the whole position once this leg is reached."""
     at: Auction | None = None
-    """For a leg without a price: it trades at the next open or close of the trading day, and not at once."""
+    """For a leg without a price: trade at the next open or close of the trading day, instead of at once."""
 
     @property
     def waits(self) -> bool:
@@ -65,32 +73,47 @@ class Leg(Record, frozen=True, kw_only=True):
 
 
 class Target(Record, frozen=True, kw_only=True):
-    """What to hold of one instrument. It replaces the target before, with all its resting legs."""
+    """The position that a strategy wants in one instrument.
+
+    It replaces the instrument's previous target, including any legs that still wait for a price.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     legs: Annotated[tuple[Leg, ...], FEW]
-    """At most one waits for neither a price nor an auction. Without such a leg, the present position is kept."""
+    """The steps toward the position. At most one leg may be immediate, and the others must wait for a price or an
+    auction. Without an immediate leg, the current position is kept for now."""
     until: TimeOrZero = 0
     """When the position is closed; 0 sets no time limit."""
     reason: Note = ""
+    """The strategy's explanation, for the log."""
 
 
 class TargetsStated(Event, frozen=True, kw_only=True):
-    """The strategy's answer to one moment. An instrument that it does not name keeps its target.
+    """A strategy states the positions that it wants.
 
-    It names what it saw, so that an answer which a stop has overtaken cannot open that position again.
+    An instrument that is not listed keeps its previous target.
+
+    `saw` or `bar_end` tells the book how recent the strategy's information was. If a stop has closed a position since
+    then, this event does not reopen it.
     """
 
     targets: Annotated[tuple[Target, ...], PER_INSTRUMENT]
+    """The wanted positions, one for each instrument."""
     unit: Unit = "fraction"
+    """Unit of the sizes. With `fraction`, 1 is a full position as the book's `risk` settings size it. With `weight`, 1
+    is all of the book's equity."""
     saw: Count = 0
-    """The last journal entry that the strategy knew. A program that does not read the journal gives `bar_end`."""
+    """`seq` of the last journal entry that the strategy had read. A program that does not read the journal sets
+    `bar_end` instead."""
     bar_end: TimeOrZero = 0
-    """The `occurred_at` of the newest bar or tick that it knew. If that is over two bars old, it can only reduce."""
+    """`occurred_at` of the newest bar or tick that the strategy had seen. If that is more than two bars ago, the
+    targets can only reduce positions."""
     epoch: Count = 0
-    """A number that the producer raises at each start. Answers with a lower one than the book has seen are ignored."""
+    """A number that the sending program increases at each start. The book ignores targets with a lower epoch than it
+    has seen, so an old process cannot overrule its successor."""
     tolerance_pct: Percentage | None = None
-    """A position that is this near to its weight, in percent of equity, is not resized."""
+    """No-trade band, in percent of equity. A position that is within this distance of its weight is not resized."""
     bars_needed: Count = 0
     """Number of bars that must still close before the strategy can decide on every instrument."""
 
@@ -104,45 +127,60 @@ class StrategyFailed(Event, frozen=True, kw_only=True):
     """The book's strategy has raised an exception or given an invalid answer. The book opens nothing until resumed."""
 
     file: Name
+    """Name of the strategy file."""
     error: Note
+    """The error message."""
 
 
 class StrategyWarned(Event, frozen=True, kw_only=True):
-    """The strategy's host has noticed something that an operator should know. The book raises an alert, and goes on."""
+    """A warning from the process that runs the strategy. The book raises an alert and keeps trading."""
 
     text: Note
+    """The warning."""
 
 
 class CheckRequested(Event, frozen=True, kw_only=True):
-    """An entry has passed the book's limits, and waits for the checks in its risk file. The key is the instrument."""
+    """An entry has passed the built-in limits, and waits for the user's own checks in `risk.code`.
+
+    `key` is the instrument.
+    """
 
     side: Side
+    """Whether the book buys or sells."""
     price: Price
-    """At which it is expected to fill."""
+    """Price at which the entry is expected to fill."""
     notional: float
-    """In the book's currency."""
+    """Notional of the entry, in the book's currency."""
     stop_price: float | None = None
+    """The entry's stop-loss price; null if it has none."""
 
 
 class EntryCap(Record, frozen=True, kw_only=True):
-    """The largest notional that a check in the risk file allows an entry. 0 refuses it."""
+    """A cap that one of the user's own risk checks puts on the size of an entry."""
 
     check: Name
+    """Name of the check."""
     notional: float
+    """Largest notional that the check allows. 0 rejects the entry."""
     reason: Note = ""
+    """The explanation that the check gave."""
 
 
 class EntryChecked(Event, frozen=True, kw_only=True):
-    """The risk file's answer to a `CheckRequested`."""
+    """The result of running the user's own risk checks (`risk.code`) on an entry."""
 
     request: Name
+    """Id of the `CheckRequested`."""
     caps: Annotated[tuple[EntryCap, ...], FEW] = ()
+    """The caps that the checks put on the entry; empty if none restricts it."""
 
 
 class HaltRequested(Event, frozen=True, kw_only=True):
-    """A breaker in the book's risk file blocks all entries, or one of its functions has failed."""
+    """The user's risk file (`risk.code`) blocks all entries, because a breaker in it tripped or a function failed."""
 
     reason: Note
+    """The breaker's explanation, or the error."""
     until: TimeOrZero = 0
-    """When the halt ends; 0 waits for an operator."""
+    """When the halt ends. With 0, it lasts until an operator resumes the book."""
     is_failure: bool = False
+    """True if a function failed, and false if a breaker tripped."""

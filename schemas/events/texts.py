@@ -9,14 +9,20 @@ from quorum.schemas.fields import FEW, Count, Label, Name, Note, PositiveInt, Sc
 
 
 class TweetPosted(Event, frozen=True, kw_only=True):
-    """A post on X or a similar service."""
+    """A post on X or a similar service. `key` is its subject, such as `BTC`."""
 
     author: Label
+    """Name of the account that posted it."""
     text: Text
+    """Text of the post. It must not be blank."""
     followers: Count = 0
+    """Number of the author's followers."""
     retweets: Count = 0
+    """Number of times the post was shared."""
     is_retweet: bool = False
+    """Whether the post shares another post."""
     url: Note = ""
+    """Link to the original; empty if there is none."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a blank text."""
@@ -24,12 +30,16 @@ class TweetPosted(Event, frozen=True, kw_only=True):
 
 
 class NewsPublished(Event, frozen=True, kw_only=True):
-    """An article or a headline."""
+    """A news article or headline. `key` is its subject, such as `BTC`, or `market` for all instruments."""
 
     source: Label
+    """Author or publisher of the text."""
     title: Note
+    """The headline. It must not be blank."""
     text: Text = ""
+    """Body or summary of the article; empty if there is only a headline."""
     url: Note = ""
+    """Link to the original; empty if there is none."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a blank title."""
@@ -37,12 +47,16 @@ class NewsPublished(Event, frozen=True, kw_only=True):
 
 
 class SentimentMeasured(Event, frozen=True, kw_only=True):
-    """Sentiment of the texts with one key in an interval, by one lexicon. `occurred_at` is the end of the interval."""
+    """The aggregate sentiment of the texts about one subject (`key`) in one interval.
+
+    `occurred_at` is the end of the interval.
+    """
 
     lexicon: Name
-    """`VADER`, `TextBlob`, `finance` (Quorum's own), or `Comprehend` (Amazon's paid service, if a worker is set to
-    use it)."""
+    """The scoring method: `VADER`, `TextBlob`, `finance` (Quorum's own), or `Comprehend` (Amazon's paid service, if a
+    worker is set to use it)."""
     interval_ns: PositiveInt
+    """Length of the interval."""
     tweets: Count
     """Number of posts."""
     news: Count
@@ -50,8 +64,8 @@ class SentimentMeasured(Event, frozen=True, kw_only=True):
     mean_score: Score
     """Mean score of the texts, all weighted equally."""
     positive_share: Share
-    """Share of texts that score at or above the lexicon's threshold."""
+    """Share of positive texts: those that score at or above the method's threshold."""
     negative_share: Share
-    """Share of texts that score at or below minus the threshold."""
+    """Share of negative texts: those that score at or below the negative of the threshold."""
     sources: Annotated[dict[Name, Count], FEW]
     """Number of texts by author or publisher, for the 100 with the most texts."""

@@ -16,52 +16,70 @@ class Situation(Record, frozen=True, kw_only=True):
     """The market as the book saw it when an entry was proposed."""
 
     regime: Regime
+    """State of the instrument's market."""
     hour: Count
-    """0 to 23, in UTC."""
+    """Hour of the day in UTC, from 0 to 23."""
     weekday: Count
-    """0 is Monday, in UTC."""
+    """Day of the week in UTC, from 0 (Monday) to 6."""
     models: Annotated[tuple[Name, ...], FEW]
     """Models that voted for the entry's side."""
     patterns: Annotated[tuple[Name, ...], FEW]
     """Labels from the indicators, such as `overbought` or `against_trend`."""
     vector: Blob
-    """Side, indicators, regime and texts as signed bytes."""
+    """Feature vector by which similar trades are found. It encodes side, indicators, regime and texts as signed
+    bytes."""
 
 
 class TradeClosed(Event, frozen=True, kw_only=True):
-    """A position that began with a proposal was closed or reversed. Only books that learn from trades emit this."""
+    """A round trip has ended: a position that the book had opened was closed or reversed.
+
+    Only books that use their closed trades, for `rag`, `lessons` or Kelly sizing, write this event.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     number: PositiveInt
-    """Counts the book's closed trades from 1."""
+    """Serial number among the book's closed trades, starting at 1."""
     side: Direction
+    """Side of the position."""
     proposal: Name
+    """Id of the `TradeProposed` that opened the position."""
     opened_at: Time
     """Time of the first fill."""
     pnl: Decimal
-    """After fees and funding. The trade won if this is above zero."""
+    """Profit or loss after fees and funding. The trade counts as a win if this is above zero."""
     return_pct: float
     """`pnl` as a percentage of the position's largest notional at cost."""
     situation: Situation
+    """The market conditions at the entry."""
 
 
 class Neighbour(Record, frozen=True, kw_only=True):
-    """A closed trade that was opened in a similar situation."""
+    """A closed trade that was opened in market conditions similar to the present ones."""
 
     number: PositiveInt
     """The `number` of its `TradeClosed`."""
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     closed_at: Time
+    """When the trade was closed."""
     return_pct: float
+    """The trade's return after fees and funding, in percent."""
     similarity: Share
+    """How similar the conditions were; 1 means identical."""
     weight: Share
-    """Its similarity, discounted by its age."""
+    """The trade's weight in the win rate: its similarity, discounted by its age."""
 
 
 class TradesRecalled(Event, frozen=True, kw_only=True):
-    """The closed trades that are most similar to a proposed entry, nearest first. `cause` is the proposal."""
+    """The book has looked up the closed trades that are most similar to a proposed entry.
+
+    `cause` is the `TradeProposed`.
+    """
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     neighbours: Annotated[tuple[Neighbour, ...], FEW]
+    """The similar trades, most similar first."""
     win_rate: Share | None = None
-    """The winners' share of the weight; null if there are fewer neighbours than `rag.min_similar_trades`."""
+    """Weighted win rate of the similar trades; null if there are fewer than `rag.min_similar_trades`."""

@@ -62,42 +62,57 @@ FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_rec
 
 
 class InstructionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="instruction"):
-    """The instructions to the model. They are written and versioned by us and never come from outside."""
+    """The part of a prompt that instructs the model.
+
+    It comes from Quorum or from the book's own prompt, and never from news or other outside text.
+    """
 
     text: Text
+    """The instructions."""
     sample: Count = 0
-    """The book's `analysts.sample`. Models do not see it; it gives the prompt another hash, and so another answer."""
+    """The book's `analysts.sample`. Models do not see it. It changes the prompt's hash, so that each sample has its own
+    recorded answer."""
     mask: bool = False
-    """Outside models see the other parts without names and dates, and with the last price scaled to 100."""
+    """If true, models other than the built-in voters see the prompt without names and dates, and with prices rescaled
+    so that the last price is 100."""
     mask_names: Annotated[tuple[Name, ...], FEW] = ()
     """More names that the mask removes from texts."""
 
 
 class PricePart(CitingPart, frozen=True, kw_only=True, tag="price"):
-    """Market data and indicators at the time of the question. Returns and moves are fractions."""
+    """The part of a prompt with the instrument's price and indicators. Returns are fractions: 0.01 is 1 %."""
 
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     close: Price
+    """The latest price."""
     return_since_ask: float
     """Return since the last question about this instrument."""
     ema_fast: float
+    """Fast exponential moving average of the price."""
     ema_slow: float
+    """Slow exponential moving average of the price."""
     rsi: Percentage
+    """Relative strength index, from 0 to 100."""
     atr: NonNegativeFloat
+    """Average true range, in the quote currency."""
     volatility: NonNegativeFloat
     """Standard deviation of returns per bar."""
     drawdown: NonPositiveFloat
-    """Distance below the highest close so far; zero or negative."""
+    """Distance of the price below its highest close so far, as a fraction; zero or negative."""
     bars: Count
+    """Number of bars that the indicators have seen."""
     text_count: Count = 0
-    """Number of vetted texts about this instrument within the window of the book's `text` section."""
+    """Number of accepted texts about the instrument within the last `text.window_min`."""
     text_sentiment: Score = NEUTRAL
-    """Mean lexicon score of those texts, -1 to 1."""
+    """Mean sentiment of the texts that `text_count` counts, from -1 to 1."""
     texts_left_out: Count = 0
-    """Number of texts since the last question that no `TextPart` stands for: less relevant, too old, or withheld."""
+    """Number of texts since the last question that the prompt omits, because they are less relevant, too old or
+    withheld."""
     similar_longs: Annotated[tuple[Neighbour, ...], FEW] = ()
     """With `rag.show_to_models`: the book's closed long trades that began in a situation like this one."""
     similar_shorts: Annotated[tuple[Neighbour, ...], FEW] = ()
+    """Like `similar_longs`, for short trades."""
     shortable: bool = False
     """In a question about the portfolio: whether the weight may be negative."""
 
@@ -108,34 +123,44 @@ class PricePart(CitingPart, frozen=True, kw_only=True, tag="price"):
 
 
 class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
-    """A story, told by one vetted text. It is always presented to the model as quoted material."""
+    """The part of a prompt with one news story or post. The model always sees it as a quotation."""
 
     source: Label
+    """Author or publisher of the text."""
     text: Text
+    """The text, cut to `text.max_chars`."""
     sentiment: Score
-    """Lexicon score of the text, -1 to 1."""
+    """Sentiment of the text, from -1 (negative) to 1 (positive)."""
     about: Label = ""
-    """The key that the text was filed under, unless that is the question's instrument or `market`."""
+    """The text's subject (its key). Empty if the subject is the question's instrument or the whole market."""
     retellings: Count = 0
-    """Number of other texts with the same story that this one stands for."""
+    """Number of other texts that tell the same story, and are not shown separately."""
     last_headline: Text = ""
-    """That of the last of those texts, if it differs. The story may have taken a turn."""
+    """Headline of the newest text with the same story, in case the story has developed. Empty if it does not differ."""
     is_old: bool = False
-    """Whether it was already known at the last question about the instrument."""
+    """Whether the story was already known at the previous question about the instrument."""
 
 
 class OpinionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="opinion"):
-    """A voter's first answer, at the end of a second round's prompt. It has no time, so latencies change no hash."""
+    """A voter's first-round answer, shown at the end of the prompt for a second round of voting.
+
+    It has no timestamp, so the prompt's hash does not depend on how fast the voters answered.
+    """
 
     model: Name
+    """The model's name in the book."""
     has_read_texts: bool
+    """Whether the voter saw news. If so, its answer is hidden from voters that may not see news."""
     action: Action
+    """The model's answer."""
     confidence: Share
+    """How sure the model says it is, from 0 to 1."""
     weights: VotedWeights | None = None
+    """In a vote on a portfolio: the voter's weights, as fractions of equity by instrument."""
     text: Note = ""
-    """Its reasons, which are quoted like any outside text. Empty if they are withheld."""
+    """The voter's reasons, which are shown as a quotation. Empty if they are withheld."""
     is_own: bool = False
-    """In a request: whether it is the answer of the model that is asked."""
+    """True if this is the earlier answer of the very model that receives the prompt."""
 
 
 PromptPart = (
@@ -166,13 +191,16 @@ _NO_INDICATORS: dict[str, Any] = {
 
 
 class Brief(Record, frozen=True, kw_only=True):
-    """What one model gets of a question."""
+    """How the shared prompt of a question is tailored to one model."""
 
     model: Name
+    """The model's name in the book."""
     role: Note = ""
+    """The model's extra instruction, from its setting `role`."""
     inputs: Annotated[tuple[Input, ...], FEW]
+    """The kinds of data that the model may see. The rest is removed from its prompt."""
     prompt_sha256: Label = ""
-    """Hash of the prompt that it gets."""
+    """Hash of the tailored prompt."""
 
     def applied_to(self, prompt: Iterable[PromptPart]) -> tuple[PromptPart, ...]:
         """Return a prompt with the role, and without anything that the inputs do not cover."""
@@ -200,14 +228,19 @@ class Question(Event, frozen=True, kw_only=True):
     """What a question has in common with its request to each model."""
 
     question: Name
-    """Id of the question. With a screening model, that model is asked first. A second round has the same id."""
+    """Id of the question. The request to a screening model, the vote and a second round all share this id."""
     instrument: Name
+    """Id of the instrument, or `portfolio` for a question about all instruments."""
     prompt: Annotated[tuple[PromptPart, ...], PARTS]
+    """The parts from which the prompt's text is built."""
     prompt_version: Name
+    """Version of the prompt and of the answer format."""
     prompt_sha256: Name
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
     deadline_at: Time
+    """Time after which answers no longer count."""
     trigger: Literal["cadence", "news", "request"]
+    """What prompted the question: the regular schedule (`cadence`), a new text (`news`) or an operator (`request`)."""
 
     @property
     def is_second_round(self) -> bool:
@@ -225,11 +258,12 @@ _PLACES = frozenset(map(str, range(1, MAX_ITEMS)))
 
 
 class VerdictRequested(Question, frozen=True, kw_only=True):
-    """One model's share of a `QuestionAsked`. It is never logged on its own."""
+    """A `QuestionAsked` as one of its models receives it. It is derived from that event, and never logged itself."""
 
     model: Name
+    """The model's name in the book."""
     shadow: bool = False
-    """The answer is measured, but not counted in the vote."""
+    """If true, the answer is scored, but does not count in the vote."""
 
     @property
     def origin(self) -> tuple[str, int]:
@@ -239,16 +273,18 @@ class VerdictRequested(Question, frozen=True, kw_only=True):
 
 
 class QuestionAsked(Question, frozen=True, kw_only=True):
-    """Some models are asked one question.
+    """The book asks its models whether to buy, sell or hold.
 
-    The request to the first model has this event's id. Those to the others add `/1`, `/2` and so on.
+    Each model gets a request of its own. The first model's request has this event's id, and the ids of the others
+    append `/1`, `/2` and so on.
     """
 
     models: Annotated[tuple[Name, ...], FEW]
+    """Names of the models that are asked."""
     shadows: Annotated[tuple[Name, ...], FEW] = ()
-    """Those of `models` whose answers are measured, but not counted in the vote."""
+    """The models on trial, whose answers are scored but do not count in the vote."""
     briefs: Annotated[tuple[Brief, ...], FEW] = ()
-    """For those of `models` that do not get `prompt` as it is."""
+    """How the prompt is tailored to individual models. A model without a brief gets `prompt` unchanged."""
 
     def requests(self) -> list[VerdictRequested]:
         """Return the request to each model."""
@@ -290,7 +326,7 @@ class Response(Event, frozen=True, kw_only=True):
     """What one model did about a question. `cause` is the `QuestionAsked`."""
 
     place: Count = 0
-    """The model's place among those that were asked, from 0."""
+    """Index of the model in `models` of the `QuestionAsked`, counted from 0."""
 
     @property
     def is_second_round(self) -> bool:
@@ -304,41 +340,58 @@ class Response(Event, frozen=True, kw_only=True):
 
 
 class VerdictGiven(Response, frozen=True, kw_only=True):
-    """A model gave a valid answer."""
+    """A model gave a valid answer (a verdict) to a question. `cause` is the `QuestionAsked`."""
 
     question: Name
+    """Id of the question that the voters were asked."""
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     model: Name
+    """The model's name in the book."""
     action: Action
+    """The model's answer."""
     confidence: Share
-    """From 0 to 1; 0 with HOLD is an abstention."""
+    """How sure the model says it is, from 0 to 1. HOLD with a confidence of 0 is an abstention."""
     size_hint: Share | None = None
-    """Share of the usual size that the model would trade, 0 to 1."""
+    """Fraction of the usual position size that the model suggests; null if it suggests none."""
     stop_price: Price | None = None
+    """Stop-loss price that the model suggests, if any."""
     target_price: Price | None = None
+    """Take-profit price that the model suggests, if any."""
     horizon_ms: PositiveInt | None = None
+    """How far ahead the prediction looks; null if the model names no horizon."""
     weights: VotedWeights | None = None
-    """If `instrument` is `portfolio`: shares of equity by instrument, 0 if left out. `action` is then HOLD."""
+    """In a vote on a portfolio (`instrument` is `portfolio`): the fraction of equity for each instrument. An unlisted
+    instrument has a weight of 0. `action` is then HOLD."""
     keeps: Annotated[tuple[Name, ...], FEW] = ()
     """Instruments of the portfolio on which the model abstains."""
     reasoning: Text = ""
+    """The model's explanation."""
     key_factors: Annotated[tuple[Note, ...], FEW] = ()
+    """The main factors that the model names for its answer."""
     risk_note: Note = ""
+    """The model's note on what could go wrong."""
     prompt_sha256: Label = ""
+    """Hash of the prompt."""
     reply_sha256: Label = ""
+    """Hash of the model's full reply."""
     parameters_sha256: Label = ""
     """Hash of everything that steers the model besides the prompt. Recorded answers are found by model, prompt and
     this hash. Empty for offline voters."""
     model_version: Label = ""
     """Model version that the provider reported."""
     repeats: Label = ""
-    """Id of the recorded verdict that this one repeats without a new call."""
+    """If the answer was taken from a recording instead of a new call: the id of the recorded answer."""
     session: Label = ""
-    """Id of the steps that an agent, or a model with tools, took for this answer."""
+    """Id that groups the tool calls and model calls behind this answer; empty if the voter takes no such steps."""
     prompt_tokens: Count = 0
+    """Number of input tokens."""
     reply_tokens: Count = 0
+    """Number of output tokens."""
     cost_usd: Amount = NOTHING
+    """Cost of the model's work, in USD."""
     latency_ms: Count = 0
+    """How long the model took, in milliseconds."""
 
     def __post_init__(self) -> None:
         """Replace any zero with the default object: msgspec leaves defaults off the wire by identity."""
@@ -347,21 +400,35 @@ class VerdictGiven(Response, frozen=True, kw_only=True):
 
 
 class VerdictFailed(Response, frozen=True, kw_only=True):
-    """A model gave no usable answer. It counts as HOLD."""
+    """A model gave no usable answer to a question. Its vote is recorded as a HOLD with the reason for the failure."""
 
     question: Name
+    """Id of the question that the voters were asked."""
     instrument: Name
+    """Id of the instrument, as `SYMBOL@venue`."""
     model: Name
+    """The model's name in the book."""
     reason: FailReason
+    """Kind of failure. `not_recorded` means that a backtest had no recorded answer and was not allowed to call the
+    model."""
     detail: Note = ""
+    """Details of the failure, such as the provider's error message."""
     prompt_sha256: Label = ""
+    """Hash of the prompt."""
     parameters_sha256: Label = ""
+    """Hash of the model's parameters: everything that affects its answer besides the prompt."""
     repeats: Label = ""
+    """If the failure was taken from a recording instead of a new call: the id of the recorded failure."""
     session: Label = ""
+    """Id that groups the tool calls and model calls for one answer; empty if the voter takes no such steps."""
     prompt_tokens: Count = 0
+    """Number of input tokens."""
     reply_tokens: Count = 0
+    """Number of output tokens."""
     cost_usd: Amount = NOTHING
+    """Cost of the model's work, in USD."""
     latency_ms: Count = 0
+    """How long the model took, in milliseconds."""
 
     def __post_init__(self) -> None:
         """Replace any zero with the default object: msgspec leaves defaults off the wire by identity."""
@@ -370,47 +437,64 @@ class VerdictFailed(Response, frozen=True, kw_only=True):
 
 
 class ModelCallStarted(Response, frozen=True, kw_only=True):
-    """A model is about to be called. Until the call ends, it is charged at `worst_cost_usd`."""
+    """A model is about to be called. Until the call ends, its worst-case cost counts against the budget."""
 
     model: Name
+    """The model's name in the book."""
     provider: Name
+    """The service that is called."""
     model_id: Name
     """The provider's name for the model."""
     attempt: PositiveInt
-    """Number of the call for its question. There is one retry, after an invalid answer or a failed call that is safe to
-    repeat, and another call after each refusal that shows what the server accepts."""
+    """Number of this call among the model's calls for the question, starting at 1. A call is retried once after an
+    invalid answer, or after a failure that is safe to repeat. It is also repeated in an adapted form whenever the
+    server's refusal shows what the server accepts."""
     prompt_sha256: Name
+    """Hash of the prompt."""
     parameters_sha256: Name
+    """Hash of the model's parameters: everything that affects its answer besides the prompt."""
     sent_sha256: Name
     """Hash of what was sent: the prompt as the model reads it."""
     worst_cost_usd: Amount
+    """The most that the call can cost, in USD."""
     session: Label = ""
+    """Id that groups the tool calls and model calls for one answer; empty if the voter takes no such steps."""
     step: Count = 0
-    """Place of the call in its session, if it has one."""
+    """Number of this step within its `session`; 0 if there is no session."""
     sent: Text = ""
-    """In a session, the messages since the model's last turn; for Comprehend, the texts. It may be cut."""
+    """What was sent, possibly truncated. For a voter that takes several steps, it is the messages since the model's
+    last turn. For Amazon Comprehend, it is the texts."""
 
 
 class ModelCallEnded(Event, frozen=True, kw_only=True):
-    """A call to a model ended.
+    """A call to a model has ended.
 
-    `cause` is its `ModelCallStarted`; without this event, the call is charged its worst case.
+    `cause` is the `ModelCallStarted`. If this event is missing, as after a crash, the call counts against the budget at
+    its worst-case cost.
     """
 
     model: Name
+    """The model's name in the book."""
     request: Name
-    """Id of the request: see `QuestionAsked`."""
+    """Id of the request to this model. `QuestionAsked` explains how it is formed."""
     outcome: Literal["answered", "unparsable", "refused", "throttled", "timeout", "unavailable"]
+    """How the call ended."""
     detail: Note = ""
+    """Details of a failure, such as the provider's error message."""
     reply: Text = ""
     """The model's reply, cut to the maximum length of a text."""
     reply_sha256: Label = ""
     """Hash of the full reply."""
     model_version: Label = ""
+    """Model version that the provider reported."""
     prompt_tokens: Count = 0
+    """Number of input tokens."""
     reply_tokens: Count = 0
+    """Number of output tokens."""
     cost_usd: Amount = NOTHING
+    """Cost of the model's work, in USD."""
     latency_ms: Count = 0
+    """How long the model took, in milliseconds."""
 
     def __post_init__(self) -> None:
         """Replace any zero with the default object: msgspec leaves defaults off the wire by identity."""
@@ -419,14 +503,23 @@ class ModelCallEnded(Event, frozen=True, kw_only=True):
 
 
 class ToolCalled(Response, frozen=True, kw_only=True):
-    """A voter took a step that cost nothing: it called a tool, got a recorded reply, or was refused something."""
+    """A voter took a step toward its answer that cost no money.
+
+    It called a tool, received a recorded model reply, or made a request that was refused.
+    """
 
     model: Name
+    """The model's name in the book."""
     session: Name
+    """Id that groups the tool calls and model calls for one answer."""
     step: PositiveInt
+    """Number of this step within its `session`, starting at 1."""
     tool: Label
+    """Name of the tool."""
     arguments: Text
+    """What the voter passed to the tool."""
     result: Text
+    """What the voter got back."""
 
 
 CallEvent = ModelCallStarted | ModelCallEnded | ToolCalled

@@ -9,10 +9,10 @@ from quorum.schemas.fields import PER_INSTRUMENT, DecimalChange, Label, Name, Sh
 
 
 class WeightsWanted(Event, frozen=True, kw_only=True):
-    """The book's `@portfolio` or its voters want new weights. They replace whatever is left to do of the last ones."""
+    """The portfolio strategy or the voters want new weights. They replace any unfinished rebalance."""
 
     weights: Annotated[dict[Name, float], PER_INSTRUMENT]
-    """Shares of equity by instrument, negative if short. An instrument that is not listed is not wanted."""
+    """The wanted fraction of equity by instrument, negative if short. An unlisted instrument has a weight of 0."""
     held: Annotated[dict[Name, float], PER_INSTRUMENT]
     """The weights of the open positions at that moment."""
 
@@ -21,12 +21,16 @@ class IncreasesProposed(Event, frozen=True, kw_only=True):
     """The strategy wants to open or enlarge these positions together, to reach its weights."""
 
     quantities: Annotated[dict[Name, DecimalChange], PER_INSTRUMENT]
-    """What to buy, or to sell short if negative, by instrument."""
+    """Quantity to buy, by instrument. A negative quantity is sold short."""
 
 
 class PortfolioScaled(Event, frozen=True, kw_only=True):
-    """Risk has judged the weights that are its `cause`. All are multiplied by `scale`."""
+    """The risk checks have scaled a portfolio's wanted weights to fit the limits.
+
+    `cause` is the event that asked for them.
+    """
 
     scale: Share
+    """Factor by which all weights are multiplied. 1 means that nothing was reduced."""
     limit: Label = ""
-    """The limit that sets the scale; empty if everything fits."""
+    """Name of the limit that determines the factor; empty if everything fits."""

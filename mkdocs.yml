@@ -98,6 +98,11 @@ nav:
       - reference/commands.md
       - reference/settings.md
       - reference/events.md
+      - Python:
+          - reference/python/research.md
+          - reference/python/strategies.md
+          - reference/python/indicators.md
+          - reference/python/integrations.md
       - reference/risk.md
       - reference/orders.md
       - reference/calendars.md
@@ -112,6 +117,15 @@ nav:
       - reference/currencies.md
       - reference/metrics.md
       - reference/api.md
+      - reference/monitoring.md
+      - reference/recovery.md
+      - reference/kafka.md
+      - reference/lake-format.md
+      - reference/threat-model.md
+      - reference/venues.md
+      - reference/test-venue.md
+      - reference/executor.md
+      - reference/paper-resources.md
   - Explanation:
       - explanation/architecture.md
       - guides/audit.md

@@ -119,7 +119,7 @@ def test_a_secret_in_place_of_a_setting_is_not_repeated(tmp_path: Path) -> None:
 
 
 def test_the_manual_explains_every_kind() -> None:
-    manual = (EXAMPLES.parent / "docs" / "guides/operations.md").read_text("utf-8")
+    manual = (EXAMPLES.parent / "docs" / "reference/monitoring.md").read_text("utf-8")
     assert [kind for kind in KINDS if f"| `{kind}` |" not in manual] == []
 
 

@@ -24,7 +24,7 @@ from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from, partit
 from tests.cli.commands import quorum
 
 SECRET = "hunter2-Zq9"
-MANUAL = (Path(__file__).parents[2] / "docs" / "guides/security.md").read_text("utf-8")
+MANUAL = (Path(__file__).parents[2] / "docs" / "reference/kafka.md").read_text("utf-8")
 
 
 def test_the_manual_and_the_help_name_every_setting() -> None:

@@ -17,7 +17,7 @@ from quorum.streams.kafka.permissions import GROUP, ROLES, TOPIC, TRANSACTION, R
 from quorum.streams.kafka.settings import Kafka
 from tests.cli.commands import quorum, refusal
 
-MANUAL = (Path(__file__).parents[2] / "docs" / "guides/security.md").read_text("utf-8")
+MANUAL = (Path(__file__).parents[2] / "docs" / "reference/kafka.md").read_text("utf-8")
 LIVE, REHEARSAL = Kafka(), Kafka(namespace="rehearsal.")
 ALL = AclOperation.ALL
 

@@ -17,30 +17,44 @@ STEP_S = 1.0
 
 
 def simulate(
-    exchange: Annotated[str, Argument(help="A venue that `quorum venue list` names.")] = "binance",
+    exchange: Annotated[str, Argument(help="The venue to imitate, from `quorum venue list`.")] = "binance",
     port: Annotated[int, Option(min=0, max=65_535, help="Port on 127.0.0.1; 0 picks a free one.")] = 8700,
     market: Annotated[
         list[str] | None,
-        Option(metavar="SYMBOL=PRICE", help="A market and its first price: ETH/USD=3000. Some venues take only one."),
+        Option(
+            metavar="SYMBOL=PRICE",
+            help="A market and its starting price, as in ETH/USD=3000. Some venues support only one market.",
+        ),
     ] = None,
     balance: Annotated[
-        list[str] | None, Option(metavar="CURRENCY=AMOUNT", help="Default: 10000 of each quote currency.")
+        list[str] | None,
+        Option(
+            metavar="CURRENCY=AMOUNT",
+            help="A starting balance, as in USDT=5000. Default: 10000 of each quote currency.",
+        ),
     ] = None,
     fault: Annotated[
-        list[str] | None, Option(metavar="NAME=RATE", help="A fault and its probability per private request.")
+        list[str] | None,
+        Option(
+            metavar="NAME=RATE", help="A fault and its probability per authenticated request, as in lost_after=0.1."
+        ),
     ] = None,
-    fee_bps: Annotated[float, Option(min=0, max=1000, help="Fee for makers and takers.")] = 10.0,
+    fee_bps: Annotated[float, Option(min=0, max=1000, help="Maker and taker fee, in basis points.")] = 10.0,
     fee_in: Annotated[
-        str, Option(help="quote, received (a spot buy pays in the coin), or a third currency.")
+        str,
+        Option(help="Currency of the fees: `quote`, `received` (a spot buy pays in the coin), or a third currency."),
     ] = "quote",
-    volatility_pct: Annotated[float, Option(min=0, max=1000, help="Per day. At 0, only you move the price.")] = 3.0,
+    volatility_pct: Annotated[
+        float,
+        Option(min=0, max=1000, help="Daily volatility of the price, in percent. With 0, it does not move by itself."),
+    ] = 3.0,
     seed: Annotated[int, Option(help="Seed of the prices and the faults.")] = 0,
 ) -> None:
     """Run a local exchange with play money, until Ctrl-C.
 
     Client libraries can trade on it. It matches orders, keeps balances, checks signatures and fails on request.
-    --market, --balance and --fault may be repeated. docs/guides/venues.md lists the faults and shows how to connect a
-    bot.
+    --market, --balance and --fault may be repeated. docs/reference/test-venue.md lists the faults and shows how to
+    connect a bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """

@@ -31,7 +31,7 @@ from tests.architecture.tree import ROOT
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
 
-PAGE = (ROOT / "docs/guides/venues.md").read_text("utf-8")
+PAGE = (ROOT / "docs/reference/test-venue.md").read_text("utf-8")
 DEFAULT_URL = "http://127.0.0.1:8700"
 
 

@@ -110,6 +110,10 @@ nav:
       - guides/history.md
       - guides/universes.md
       - reference/indicators.md
+      - reference/strategy-details.md
+      - reference/importing.md
+      - reference/statistics.md
+      - reference/other-engines.md
       - guides/voters.md
       - guides/agents.md
       - reference/simulated-exchange.md

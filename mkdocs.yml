@@ -110,6 +110,8 @@ nav:
       - guides/history.md
       - guides/universes.md
       - reference/indicators.md
+      - reference/models.md
+      - reference/feeds.md
       - reference/strategy-details.md
       - reference/importing.md
       - reference/statistics.md

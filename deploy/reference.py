@@ -1,11 +1,13 @@
 """Rewrites the generated part of the docs: the reference pages and the JSON Schemas.
 
-Run `python deploy/reference.py` after changing a command, an event or a setting. A test fails while a file is stale.
+Run `python deploy/reference.py` after changing a command, an event, a setting or the public Python API.
+A test fails while a file is stale.
 """
 
 from __future__ import annotations
 
 import re
+import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import groupby
@@ -17,6 +19,9 @@ import orjson
 from typer._click import Command, Parameter
 from typer.core import TyperOption
 
+sys.path.append(str(Path(__file__).parents[1]))  # so that `deploy` is found when this runs as a script
+
+from deploy.python_reference import python_pages
 from quorum.cli.commands import PANELS, all_commands
 from quorum.connectors.files.docstrings import event_docs, setting_docs
 from quorum.display.output import json_text
@@ -43,13 +48,14 @@ def documents() -> dict[str, str]:
         "reference/commands.md": _text(_commands_page()),
         "reference/events.md": _text(_events_page(events)),
         "reference/settings.md": _text(_settings_page(book)),
+        **python_pages(),
         **{f"schemas/{name}.json": json_text(schema) for name, schema in events.items()},
     }
 
 
 def stale(docs: Path) -> dict[Path, str | None]:
     """Return the right text of each file that is out of date; None if the file should not exist."""
-    wanted: dict[Path, str | None] = dict.fromkeys(docs.glob("schemas/*.json"))
+    wanted: dict[Path, str | None] = dict.fromkeys([*docs.glob("schemas/*.json"), *docs.glob("reference/python/*.md")])
     wanted |= {docs / name: text for name, text in documents().items()}
     return {path: text for path, text in wanted.items() if not path.exists() or path.read_text("utf-8") != text}
 
@@ -61,7 +67,7 @@ def rewrite(docs: Path) -> None:
         if text is None:
             path.unlink()
         else:
-            path.parent.mkdir(exist_ok=True)
+            path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text, encoding="utf-8", newline="\n")
 
 
@@ -90,21 +96,31 @@ COMMANDS = f"""\
 
 {GENERATED.format("quorum/cli/")}
 
-`quorum COMMAND --help` has the details of subcommands and more examples, and `quorum --install-completion` lets your
-shell complete commands and options. An option that does not apply to the way you call a command is refused."""
-EXIT_CODES = """\
-An error is one sentence on standard error. A run that fails or is interrupted leaves a readable log.
+This page lists every command with its arguments, its options and an example. `quorum COMMAND --help` prints the same
+text, often with more examples. `quorum --install-completion` lets your shell complete commands and options. If an
+option would have no effect in the way you call a command, Quorum reports an error instead of ignoring it.
 
-- `0`: done.
-- `1`: a check failed; for example, an audit found a difference or an event is invalid.
-- `2`: bad input, a file that cannot be read or written, or a missing verdict if the book says `fail`.
-- `3`: Kafka does not answer, or rejects a record.
-- `4`: your strategy or risk file failed in a replay, or the desk failed and the book stopped. For the desk,
-  `alerts.jsonl` names the event, and an audit fails at the same one.
-- `5`, `6`, `7`: a command to a live book is [not yet in full effect](../guides/control.md#exit-codes).
-- `8`: another executor has taken over the account. Do not restart this one.
-- `70`: a part of the process crashed or hung. The log has the traceback.
-- `130`: interrupted by Ctrl-C. The result is marked as partial."""
+Most commands work on one of four things. A *book* is a YAML file that says what to trade, with which strategy, models
+and limits. An *archive* is a folder of imported market data and news. A *run* is the folder of results that a backtest
+writes. A *lake* is the permanent copy of a live log. The [glossary](glossary.md) explains the other terms.
+
+In the examples, `btc.yaml` stands for a book of yours, such as `quorum new btc.yaml` writes."""
+EXIT_CODES = """\
+A command that fails prints one sentence to standard error, and its exit code tells a script what kind of failure it
+was. A backtest that fails or is interrupted still leaves a readable log.
+
+- `0`: The command succeeded.
+- `1`: A check failed. For example, an audit found a difference, or an event is invalid.
+- `2`: The input is invalid, or a file cannot be read or written. A backtest with `on_unrecorded: fail` also exits with
+  this code if a model's answer was not recorded.
+- `3`: Kafka does not answer, or has rejected a record.
+- `4`: Your strategy or risk file failed in a backtest, or Quorum's own trading logic failed and the book stopped. In
+  the second case, the run's `alerts.jsonl` names the event that caused the failure, and an audit fails at that event.
+- `5`, `6`, `7`: A command to a live book is [not yet in full effect](../guides/control.md#exit-codes).
+- `8`: Another executor has taken over the account at the venue. Do not restart the process that exited.
+- `70`: A part of the process crashed or hung. The process's log has the traceback.
+- `130`: You pressed Ctrl-C. The result is marked as partial."""
+SHARED_OPTIONS = 'Several commands take these options. Each command below lists the ones it takes after "Shared".'
 SHARED_BY = 3
 """An option that this many commands have, with the same help, is described once."""
 
@@ -114,7 +130,7 @@ def _commands_page() -> Iterator[str]:
     uses = Counter(_parameter(each) for command in commands.values() for each in command.params if _is_option(each))
     by_name = {line.split()[1]: line for line, count in reversed(uses.most_common()) if count >= SHARED_BY}
     shared = sorted(by_name.values())
-    yield from (COMMANDS, "## Shared options", "\n".join(shared), "## Exit codes", EXIT_CODES)
+    yield from (COMMANDS, "## Shared options", SHARED_OPTIONS, "\n".join(shared), "## Exit codes", EXIT_CODES)
     for title, panel in PANELS.items():
         yield f"## {title}"
         for path, command in commands.items():
@@ -123,10 +139,10 @@ def _commands_page() -> Iterator[str]:
 
 
 def _command(path: tuple[str, ...], command: Command, shared: list[str]) -> Iterator[str]:
-    """Yield a command's heading, description, parameters and first example. A subcommand gets only its summary."""
+    """Yield a command's heading, description, parameters and first example."""
     paragraphs = [" ".join(each.split()) for each in (command.help or "").split("\n\n") if "\b" not in each]
     yield f"### `{' '.join(path)}`"
-    yield from map(_prose, paragraphs if len(path) == 1 else paragraphs[:1])
+    yield from map(_prose, paragraphs)
     lines = [line for each in command.params if (line := _parameter(each)) not in shared]
     names = [f"`{each.opts[0]}`" for each in command.params if _parameter(each) in shared]
     yield "\n".join(lines + [f"- Shared: {', '.join(names)}"] * bool(names))
@@ -169,26 +185,33 @@ EVENTS = f"""\
 
 {GENERATED.format("schemas/")}
 
-An event is one JSON object in UTF-8, at most {MAX_RECORD_BYTES:,} bytes long. Its `type` is its name. It is refused if
-it has an unknown field, NaN, infinity, a repeated name, or an `observed_at` more than {MAX_CLOCK_SKEW_NS / 1e6:,.0f} ms
-before its `occurred_at`. [Producing events](../guides/producing.md) shows how to write and validate them.
+Everything that happens in Quorum, from a price to an order, is recorded as an event on a topic. This page lists the
+topics, the events on each topic, and their fields. Use it to query a log, or to write a program that
+[sends events](../guides/producing.md) or [executes orders](../guides/executing.md). The [glossary](glossary.md)
+explains terms such as book, journal and executor.
 
-Each event's name links to its JSON Schema, which has the exact bounds of every field. On this page:
+An event is one JSON object in UTF-8, at most {MAX_RECORD_BYTES:,} bytes long. Its field `type` is the event's name,
+such as `BarClosed`. Quorum refuses an event that has an unknown or repeated field, NaN or infinity. It also refuses an
+event whose `observed_at` is more than {MAX_CLOCK_SKEW_NS / 1e6:,.0f} ms before its `occurred_at`.
 
-- A `time` is an integer: nanoseconds since 1970, UTC. Other units end the field's name: `_ns`, `_ms`, `_pct`, `_usd`.
-- A `decimal` is a string (`"0.001"`), so money stays exact. Money is in the book's currency unless a field says
-  otherwise, and at most
-  {_bound(fields.MAX_AMOUNT)}.
+Each event's name links to its JSON Schema, which has the exact bounds of every field. This page uses short names for
+the types:
+
+- A `time` is an integer: nanoseconds since 1970, UTC. Other units are the suffix of a field's name, as in `_ms`,
+  `_pct` and `_usd`.
+- A `decimal` is written as a string, such as `"0.001"`, so that money stays exact. An amount of money is in the book's
+  currency unless the field says otherwise, and is at most {_bound(fields.MAX_AMOUNT)}.
 - Prices are in the instrument's quote currency, from {_bound(fields.MIN_PRICE)} to {_bound(fields.MAX_PRICE)}.
-  Those of a future's market and fills may be negative.
-  Sizes are in its base units, from {_bound(fields.MIN_SIZE)} to {_bound(fields.MAX_SIZE)}.
-- A `name` is one line of up to {fields.MAX_NAME_CHARS} characters; a `text` may have several lines.
-- A `share` is a number from 0 to 1, a `score` from -1 to 1. A `count` is an integer that is not negative.
-- `type[]` is a list, and `type{{}}` a map from names to that type.
-- A field marked `?` may be left out. It is then zero, false, empty or null, unless a default is given.
+  A future's market prices and fill prices may also be negative.
+- Quantities are in shares, coins or contracts, from {_bound(fields.MIN_SIZE)} to {_bound(fields.MAX_SIZE)}.
+- A `name` is one line of up to {fields.MAX_NAME_CHARS} characters. A `text` may have several lines.
+- A `share` is a number from 0 to 1, and a `score` a number from -1 to 1. A `count` is an integer that is not negative.
+- `type[]` is a list of that type, and `type{{}}` is a map from names to that type.
+- A field that is marked with `?` may be left out. It is then zero, false, empty or null, unless a default is given.
 
-Each [role](../guides/security.md) has its own rights to topics. The archiver, operators and viewers read all of
-them."""
+The line under each topic gives the key of its Kafka records, its number of partitions, how long Kafka keeps the
+records, and the [roles](../guides/security.md) that may write and read it. The archiver, operators and viewers may read
+every topic."""
 
 
 def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
@@ -199,15 +222,15 @@ def _events_page(events: Mapping[str, Schema]) -> Iterator[str]:
         yield from (f"## Topic `{topic.name}`", _topic(topic))
         if (home := TOPIC_OF[topic.events[0]]) != topic.name:
             yield {
-                "fills": "It has the events of `fills`, for books without `accounts`.",
-                "targets": "It has the `TargetsStated` of other programs, for books with `strategy.rule: external`.",
+                "fills": "This topic has the same events as `fills`, for books that trade on paper.",
+                "targets": "Your own program writes `TargetsStated` here, for a book with `strategy.rule: external`.",
             }[home]
             continue
         for name in (kind.__name__ for kind in topic.events):
             yield f"### [{name}](../schemas/{name}.json)"
             own = [each for each in events[name]["properties"] if each not in envelope]
             yield from (events[name]["description"], _fields(events[name], own))
-    yield from ("## Parts", "Records inside events.")
+    yield from ("## Parts", "These records are not events themselves. They appear in the fields of the events above.")
     for name, part in parts.items():
         yield from (f"### {name}", part["description"], _fields(part, list(part["properties"])))
 
@@ -271,13 +294,21 @@ SETTINGS = f"""\
 
 {GENERATED.format("schemas/book/")}
 
-Each setting is listed with its type, bounds and default. Only `name` and `instruments` are required, and an unknown
-name is an error. `quorum new BOOK.yaml` writes the few settings that most books change, and `--full` writes all of
-them. It also writes `book.schema.json`, with which an editor completes and checks the book. To change a setting for one
-command, add `--set risk.order_pct=5`.
+A book is the YAML file that says what to trade, with which strategy, models and limits. This page lists every setting
+of a book with its type, its bounds and its default. Only `name` and `instruments` are required. A misspelled setting is
+an error, so it is never silently ignored.
 
-A default marked * is that for bars of a minute; see
-[defaults by bar length](#defaults-by-bar-length). A basis point is 0.01 %, and ATR is the average true range."""
+To start a book, run `quorum new BOOK.yaml`. It writes the few settings that most books change, or all of them with
+`--full`. It also writes `book.schema.json`, with which an editor can complete and check the settings. To change a
+setting for a single command, add an option such as `--set risk.order_pct=5`.
+
+Each heading below is a section of the YAML file. In a heading, `[]` stands for each item of a list, and `NAME` for a
+key that you choose. A default that is marked with * applies to one-minute bars, and
+[changes with the bar length](#defaults-by-bar-length).
+
+An *entry* is an order that opens or enlarges a position. A *voter* is a model that is asked whether to buy, sell or
+hold, and a *question* is one such request. A basis point is 0.01 %, and ATR is the average true range. The
+[glossary](glossary.md) explains the other terms."""
 BAR_LENGTHS_S = {"1 minute": 60, "1 hour": 3_600, "1 day": 86_400}
 
 
@@ -298,7 +329,7 @@ def _settings_page(book: Schema) -> Iterator[str]:
         if path == "breakers":
             yield "\n".join(_breakers_table())
     yield "## Defaults by bar length"
-    yield "These defaults follow `features.bar_s`."
+    yield "The defaults of these settings depend on the bar length, `features.bar_s`. A value that you set is kept."
     rows = [f"| setting | {' | '.join(BAR_LENGTHS_S)} |", "|---" * (1 + len(by_length)) + "|"]
     values = {path: " | ".join(_literal(each[path]) for each in by_length) for path in by_length[0]}
     rows += [f"| `{path.replace('*', 'NAME')}` | {row} |" for path, row in values.items()]

@@ -19,7 +19,15 @@ def mean_of(values: Sequence[float]) -> float:
 
 @formula
 def sma(period: int = 20, of: Any = close) -> Any:
-    """Simple moving average."""
+    """Simple moving average: the mean of the last `period` values.
+
+    Args:
+        period: Number of bars in the window.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     return _mean(window(period, of))
 
 
@@ -30,26 +38,60 @@ def _mean(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def ema(period: int = 20, of: Any = close) -> Any:
-    """Exponential moving average, seeded with the mean of its first `period` values."""
+    """Exponential moving average, in which the newest value has the weight 2 / (`period` + 1).
+
+    It starts from the mean of the first `period` values, as in TA-Lib.
+
+    Args:
+        period: Smoothing period, in bars.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     return Series("average", (of, checked_period(period, most=10**9), 2.0 / (period + 1.0)))  # it keeps no window
 
 
 @formula
 def rma(period: int = 14, of: Any = close) -> Any:
-    """Wilder's moving average: an EMA in which the newest value weighs 1 / `period`."""
+    """Wilder's moving average: an exponential average in which the newest value has the weight 1 / `period`.
+
+    Args:
+        period: Smoothing period, in bars.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     return Series("average", (of, checked_period(period), 1.0 / period))
 
 
 @formula
 def dema(period: int = 20, of: Any = close) -> Any:
-    """Double exponential moving average."""
+    """Double exponential moving average: `2 * EMA - EMA(EMA)` (Mulloy 1994).
+
+    Args:
+        period: Smoothing period, in bars.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     once = ema(period, of)
     return 2.0 * once - ema(period, once)
 
 
 @formula
 def tema(period: int = 20, of: Any = close) -> Any:
-    """Triple exponential moving average."""
+    """Triple exponential moving average: `3 * EMA - 3 * EMA(EMA) + EMA(EMA(EMA))` (Mulloy 1994).
+
+    Args:
+        period: Smoothing period, in bars.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     once = ema(period, of)
     twice = ema(period, once)
     return 3.0 * (once - twice) + ema(period, twice)
@@ -57,7 +99,15 @@ def tema(period: int = 20, of: Any = close) -> Any:
 
 @formula
 def wma(period: int = 20, of: Any = close) -> Any:
-    """Weighted moving average: the oldest value weighs 1, the newest `period`."""
+    """Linearly weighted moving average: the oldest value has the weight 1, and the newest has `period`.
+
+    Args:
+        period: Number of bars in the window.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     return _weighted(window(period, of))
 
 
@@ -72,6 +122,17 @@ def _weighted(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def hma(period: int = 20, of: Any = close) -> Any:
-    """Hull moving average."""
+    """Hull moving average, which lags less than other averages of its length.
+
+    It is the WMA over `sqrt(period)` bars of `2 * WMA(period / 2) - WMA(period)`, with lengths rounded down (Hull
+    2005).
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     half = checked_period(period, least=2) // 2
     return wma(int(sqrt(period)), 2.0 * wma(half, of) - wma(period, of))

@@ -9,8 +9,18 @@ from typing import Any, NamedTuple
 from quorum.agents.series.define import Bar, checked_period, close, column, formula, indicator, single, window
 from quorum.agents.series.exact import total
 
-open, high, low, volume = map(column, ("open", "high", "low", "volume"))  # noqa: A001
-sentiment, texts = column("sentiment"), column("texts")
+open = column("open")  # noqa: A001
+"""The series of each bar's first price."""
+high = column("high")
+"""The series of each bar's highest price."""
+low = column("low")
+"""The series of each bar's lowest price."""
+volume = column("volume")
+"""The series of the quantity traded in each bar, in units of the instrument."""
+sentiment = column("sentiment")
+"""The series of the mean tone of recent news and tweets about the instrument, from -1 (bearish) to 1 (bullish)."""
+texts = column("texts")
+"""The series of the number of recent news items and tweets about the instrument that passed the book's filters."""
 ROUNDING = 1e-13
 """Relative difference up to which two computed values count as equal."""
 
@@ -23,7 +33,7 @@ def positive(name: str, value: object) -> float:
 
 
 def sign_of(value: float) -> float:
-    """Return 1, 0 or -1."""
+    """Return 1 for a positive number, -1 for a negative number, and otherwise 0."""
     return 1.0 if value > 0.0 else -1.0 if value < 0.0 else 0.0
 
 
@@ -35,13 +45,25 @@ def ratio(bar: Bar, last: float, above: float, below: float, otherwise: float) -
 
 @indicator
 def typical_price(bar: Bar, last: float) -> float:
-    """Mean of high, low and close."""
+    """The mean of the bar's high, low and close.
+
+    Returns:
+        A price.
+    """
     return (bar.high + bar.low + bar.close) / 3.0
 
 
 @formula
 def previous(period: int = 1, of: Any = close) -> Any:
-    """The value `period` bars ago."""
+    """The value that a series had `period` bars ago.
+
+    Args:
+        period: Number of bars to look back.
+        of: The input series.
+
+    Returns:
+        The earlier value, in the unit of `of`.
+    """
     return _oldest(window(checked_period(period) + 1, of))
 
 
@@ -52,13 +74,29 @@ def _oldest(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def change(period: int = 1, of: Any = close) -> Any:
-    """The value minus that of `period` bars ago; also called momentum."""
+    """The current value of a series minus its value `period` bars ago, also called momentum.
+
+    Args:
+        period: Number of bars to look back.
+        of: The input series.
+
+    Returns:
+        The difference, in the unit of `of`.
+    """
     return of - previous(period, of)
 
 
 @formula
 def highest(period: int = 20, of: Any = high) -> Any:
-    """Highest of the last `period` values, including this bar's."""
+    """The highest of the last `period` values, including the current bar's.
+
+    Args:
+        period: Number of bars in the window.
+        of: The input series.
+
+    Returns:
+        The maximum, in the unit of `of`.
+    """
     return _highest(window(period, of))
 
 
@@ -69,7 +107,15 @@ def _highest(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def lowest(period: int = 20, of: Any = low) -> Any:
-    """Lowest of the last `period` values, including this bar's."""
+    """The lowest of the last `period` values, including the current bar's.
+
+    Args:
+        period: Number of bars in the window.
+        of: The input series.
+
+    Returns:
+        The minimum, in the unit of `of`.
+    """
     return _lowest(window(period, of))
 
 
@@ -80,7 +126,15 @@ def _lowest(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def rolling_sum(period: int = 20, of: Any = volume) -> Any:
-    """Sum of the last `period` values."""
+    """The sum of the last `period` values.
+
+    Args:
+        period: Number of bars in the window.
+        of: The input series.
+
+    Returns:
+        The sum, in the unit of `of`.
+    """
     return _sum(window(period, of))
 
 
@@ -91,7 +145,14 @@ def _sum(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def sign(of: Any) -> Any:
-    """1 while a series is above 0, -1 while it is below, else 0."""
+    """The sign of a series.
+
+    Args:
+        of: The input series.
+
+    Returns:
+        1 while the series is above 0, -1 while it is below, and otherwise 0.
+    """
     return _sign(single(of))
 
 
@@ -107,9 +168,16 @@ class _Cross(NamedTuple):
 
 @formula
 def crosses(of: Any, over: Any = 0.0) -> Any:
-    """1 on the bar on which a series crosses above a series or a number, -1 below, else 0.
+    """Signals the bar on which one series crosses another, as in `crosses(sma(10), sma(50))`.
 
-    Touching and turning back is not a cross.
+    Touching the other series and turning back is not a cross.
+
+    Args:
+        of: The input series.
+        over: The series or the fixed number that is crossed.
+
+    Returns:
+        1 on the bar on which `of` crosses above `over`, -1 when it crosses below, and otherwise 0.
     """
     return _cross(sign(single(of) - over)).value
 
@@ -121,7 +189,15 @@ def _cross(bar: Bar, last: _Cross = _Cross(), side: float = 0.0) -> _Cross:
 
 @formula
 def recent(period: int, of: Any) -> Any:
-    """The newest value other than 0 among the last `period`, else 0. Makes a signal last."""
+    """Holds a one-bar signal, such as a cross, for `period` bars.
+
+    Args:
+        period: Number of bars in the window.
+        of: A series that is 0 while it has no signal.
+
+    Returns:
+        The newest non-zero value among the last `period` values, or 0 if there is none.
+    """
     return _newest_signal(window(period, of))
 
 

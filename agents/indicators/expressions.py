@@ -1,4 +1,7 @@
-"""Reads a series from text such as `macd().line.every("4h")`. The text is never run, so it needs nobody's trust."""
+"""Parses an indicator from text such as `macd().line.every("4h")`.
+
+The text is never executed, so it may come from an untrusted source.
+"""
 
 from __future__ import annotations
 

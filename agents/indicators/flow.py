@@ -20,7 +20,13 @@ class _Balance(NamedTuple):
 
 @formula
 def obv() -> Any:
-    """On-balance volume. Its level depends on the first bar, so use its changes."""
+    """On-balance volume: a running total that adds a bar's volume if the close rose, and subtracts it if it fell.
+
+    The level depends on where the data begins, so use its changes. The formula is from Granville (1963).
+
+    Returns:
+        The total, in units of volume.
+    """
     return _balance().value
 
 
@@ -32,7 +38,14 @@ def _balance(bar: Bar, last: _Balance = _Balance()) -> _Balance:
 
 @formula
 def mfi(period: int = 14) -> Any:
-    """Money flow index, from 0 to 100."""
+    """Money flow index: the share of traded value that came on bars whose typical price rose (Quong and Soudack 1989).
+
+    Args:
+        period: Number of bars in the window; at least 2.
+
+    Returns:
+        A number from 0 to 100; 50 if the price did not move.
+    """
     inflow, outflow = (rolling_sum(checked_period(period, least=2), _flow(side)) for side in (1.0, -1.0))
     return 100.0 * ratio(inflow, inflow + outflow, 0.5)
 
@@ -44,7 +57,14 @@ def _flow(bar: Bar, last: float, side: float, prices: Sequence[float] = window(2
 
 @formula
 def cmf(period: int = 20) -> Any:
-    """Chaikin money flow, from -1 to 1."""
+    """Chaikin money flow: the volume-weighted mean of where each bar closed within its range.
+
+    Args:
+        period: Number of bars in the window.
+
+    Returns:
+        A number from -1 (every close at the low) to 1 (every close at the high).
+    """
     return ratio(rolling_sum(period, _pressure()), rolling_sum(period, volume), 0.0)
 
 
@@ -56,7 +76,15 @@ def _pressure(bar: Bar, last: float) -> float:
 
 @formula
 def vwma(period: int = 20, of: Any = close) -> Any:
-    """Volume-weighted moving average; the SMA while there is no volume."""
+    """Volume-weighted moving average. If the window has no volume, it is the simple average.
+
+    Args:
+        period: Number of bars in the window.
+        of: The input series.
+
+    Returns:
+        The average, in the unit of `of`.
+    """
     return ratio(rolling_sum(period, of * volume), rolling_sum(period, volume), sma(period, of))
 
 
@@ -68,7 +96,15 @@ class _Day(NamedTuple):
 
 @formula
 def vwap(zone: str = "UTC", start: float = 0.0) -> Any:
-    """Volume-weighted average of the typical price, reset each day at the local hour `start`."""
+    """The day's volume-weighted average price so far, computed from each bar's typical price.
+
+    Args:
+        zone: An IANA time zone, such as `"Europe/London"`.
+        start: Local hour at which the average restarts each day: 9.5 is 9:30.
+
+    Returns:
+        A price.
+    """
     return _vwap(local_time(zone, start)).value
 
 

@@ -24,7 +24,15 @@ class _Strength(NamedTuple):
 
 @formula
 def rsi(period: int = 14, of: Any = close) -> Any:
-    """Wilder's relative strength index, from 0 to 100."""
+    """Relative strength index: the average gain as a share of the average gain plus the average loss (Wilder 1978).
+
+    Args:
+        period: Smoothing period, in bars; at least 2.
+        of: The input series.
+
+    Returns:
+        A number from 0 to 100; 50 if the series has never moved.
+    """
     return _strength(checked_period(period, least=2), single(of)).value
 
 
@@ -41,7 +49,15 @@ def _strength(bar: Bar, last: _Strength = _Strength(), period: int = 14, of: flo
 
 @formula
 def roc(period: int = 10, of: Any = close) -> Any:
-    """Rate of change over `period` bars, in percent."""
+    """Rate of change: the return of a series over `period` bars, in percent.
+
+    Args:
+        period: Number of bars to look back.
+        of: The input series.
+
+    Returns:
+        The change in percent, so 1.5 is 1.5 %. It is 0 if the earlier value was 0.
+    """
     return _rate(window(checked_period(period) + 1, of))
 
 
@@ -58,7 +74,21 @@ class _Macd(NamedTuple):
 
 @formula
 def macd(fast: int = 12, slow: int = 26, signal: int = 9, of: Any = close) -> Any:
-    """Moving average convergence/divergence: `line`, `signal`, `histogram`."""
+    """Appel's moving average convergence/divergence. Fields: `line`, `signal`, `histogram`.
+
+    Args:
+        fast: Period of the fast EMA, in bars.
+        slow: Period of the slow EMA, in bars.
+        signal: Period of the signal line's EMA, in bars.
+        of: The input series.
+
+    Returns:
+        Three values in the unit of `of`. `line` is the fast EMA minus the slow EMA, `signal` is the EMA of `line`, and
+        `histogram` is `line` minus `signal`.
+
+    Raises:
+        ValueError: `fast` is not below `slow`.
+    """
     if checked_period(fast) >= checked_period(slow):
         raise ValueError(f"macd needs `fast` below `slow`, not {fast} and {slow}")
     line = ema(fast, of) - ema(slow, of)
@@ -77,14 +107,35 @@ class _Stochastic(NamedTuple):
 
 @formula
 def stochastic(period: int = 14, k: int = 3, d: int = 3) -> Any:
-    """Slow stochastic oscillator, from 0 to 100: `k`, `d`. With k=1 it is the fast one."""
+    """Lane's slow stochastic oscillator. Fields: `k`, `d`.
+
+    Args:
+        period: Number of bars in the window.
+        k: Number of bars over which the line `k` is averaged. 1 gives the fast oscillator.
+        d: Number of bars over which `k` is averaged to give `d`.
+
+    Returns:
+        Two numbers from 0 to 100. `k` is the smoothed position of the close between the window's lowest low (0) and
+        highest high (100), and `d` is the moving average of `k`.
+    """
     line = sma(k, _percent(close, lowest(period), highest(period)))
     return _stochastic(line, sma(d, line))
 
 
 @formula
 def stoch_rsi(period: int = 14, k: int = 3, d: int = 3, of: Any = close) -> Any:
-    """Stochastic oscillator of the RSI, from 0 to 100: `k`, `d`."""
+    """Stochastic oscillator of the RSI (Chande and Kroll 1994). Fields: `k`, `d`.
+
+    Args:
+        period: Number of bars of both the RSI and its range; at least 2.
+        k: Number of bars over which the line `k` is averaged. 1 gives the fast oscillator.
+        d: Number of bars over which `k` is averaged to give `d`.
+        of: The input series.
+
+    Returns:
+        Two numbers from 0 to 100. `k` is the smoothed position of the RSI within its recent range, and `d` is the
+        moving average of `k`.
+    """
     strength = rsi(period, of)
     line = sma(k, _percent(strength, lowest(period, strength), highest(period, strength)))
     return _stochastic(line, sma(d, line))
@@ -92,7 +143,14 @@ def stoch_rsi(period: int = 14, k: int = 3, d: int = 3, of: Any = close) -> Any:
 
 @formula
 def williams_r(period: int = 14) -> Any:
-    """Williams %R, from -100 to 0."""
+    """Williams %R: the position of the close within the range of the last `period` bars.
+
+    Args:
+        period: Number of bars in the window.
+
+    Returns:
+        A number from -100 (at the lowest low) to 0 (at the highest high).
+    """
     return _percent(close, lowest(period), highest(period)) - 100.0
 
 
@@ -108,7 +166,14 @@ def _stochastic(bar: Bar, last: _Stochastic = _Stochastic(), k: float = nan, d: 
 
 @formula
 def cci(period: int = 14) -> Any:
-    """Commodity channel index."""
+    """Commodity channel index: how far the typical price is from its moving average (Lambert 1980).
+
+    Args:
+        period: Number of bars in the window; at least 2.
+
+    Returns:
+        The distance divided by 0.015 times the mean absolute deviation. It is mostly between -100 and 100.
+    """
     return _cci(window(checked_period(period, least=2), typical_price()), sma(period, typical_price()))
 
 

@@ -1,6 +1,4 @@
-"""Trading ranges, and the cycle of accumulation, manipulation and distribution, as docs/reference/indicators.md
-defines them.
-"""
+"""Indicators that detect sideways ranges and false breakouts. docs/reference/indicators.md defines them."""
 
 from __future__ import annotations
 
@@ -33,7 +31,16 @@ def _narrow(bar: Bar, last: _Range = _Range(), top: float = nan, bottom: float =
 
 @formula
 def trading_range(period: int = 20, max_atr: float = 3.0) -> Any:
-    """A narrow box around `period` bars, until a close leaves it: `active`, `top`, `bottom`, `breakout`."""
+    """Detects a narrow sideways range and its breakout. Fields: `active`, `top`, `bottom`, `breakout`.
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        max_atr: The greatest height of a range, in average true ranges; above 0.
+
+    Returns:
+        Four values. `active` is 1 until a bar closes outside the prices `top` and `bottom`. On that bar, `breakout` is
+        1 for a close above and -1 for a close below; otherwise it is 0.
+    """
     return _range(_candidate(period, max_atr))
 
 
@@ -58,7 +65,20 @@ class _Cycle(NamedTuple):
 
 @formula
 def amd(period: int = 20, max_atr: float = 3.0, patience: int = 10) -> Any:
-    """Accumulation, manipulation, distribution: `phase` (1, 2, 3 or 0), `side`, `top`, `bottom`, `extreme`."""
+    """Detects a range, a false breakout and its reversal. Fields: `phase`, `side`, `top`, `bottom`, `extreme`.
+
+    Traders call these phases accumulation, manipulation and distribution. docs/reference/indicators.md draws them.
+
+    Args:
+        period: Number of bars that form the range, and the most that phase 3 lasts; at least 2.
+        max_atr: The greatest height of a range, in average true ranges; above 0.
+        patience: The most bars that the false breakout may last.
+
+    Returns:
+        Five values. `phase` is 1 in the range, 2 after a bar has traded outside it, 3 after a close back past its
+        middle, and otherwise 0. In phase 3, `side` is 1 if bullish and -1 if bearish. `top` and `bottom` are the
+        range's prices, and `extreme` is the farthest price of the false breakout.
+    """
     return _cycle(_candidate(period, max_atr), period, checked_period(patience))
 
 

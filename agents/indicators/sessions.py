@@ -47,7 +47,14 @@ def local_time(zone: str, start: float) -> Any:
 
 @formula
 def local_hour(zone: str = "America/New_York") -> Any:
-    """Local time of day at which the bar opened, with daylight saving: 9.5 is 9:30."""
+    """The local time of day at which the bar opened, allowing for daylight saving.
+
+    Args:
+        zone: An IANA time zone, such as `"Europe/London"`.
+
+    Returns:
+        Hours since local midnight, so 9.5 is 9:30.
+    """
     return _hour(local_time(zone, 0.0))
 
 
@@ -66,7 +73,20 @@ class _Session(NamedTuple):
 
 @formula
 def session(zone: str = "America/New_York", start: float | None = None, end: float | None = None) -> Any:
-    """A daily session in local time: `active` (1 or 0), and the `open`, `high` and `low` of the latest one."""
+    """Tracks a daily trading session in local time. Fields: `active`, `open`, `high`, `low`.
+
+    Args:
+        zone: An IANA time zone, such as `"Europe/London"`.
+        start: Local hour at which the session begins: 9.5 is 9:30. Default: the open of the zone's main exchange.
+        end: Local hour at which the session ends. Default: the close of the zone's main exchange.
+
+    Returns:
+        Four values. `active` is 1 on bars that open within the session's hours, also on weekends, and otherwise 0.
+        `open`, `high` and `low` are the prices of the current session so far, or else of the last session.
+
+    Raises:
+        ValueError: An hour is not from 0 to 24, or is left out for a zone whose exchange hours are not known.
+    """
     if start is None or end is None:
         if zone not in EXCHANGE_HOURS:
             raise ValueError(f"a session needs `start` and `end`, unless `zone` is one of {', '.join(EXCHANGE_HOURS)}")

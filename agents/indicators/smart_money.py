@@ -46,19 +46,40 @@ def _level(bar: Bar, last: _Level = _Level(), side: float = 0.0, extremes: Seque
 
 @formula
 def swing_high(period: int = 5) -> Any:
-    """The latest high that tops `period` bars on each side. It is known `period` bars later."""
+    """The latest swing high: a high above the `period` highs before it, and not below the `period` highs after it.
+
+    Args:
+        period: Number of bars on each side of a high or low that make it a swing.
+
+    Returns:
+        The price of the swing. It appears `period` bars after the high, when it is confirmed.
+    """
     return _levels(period)[0].price
 
 
 @formula
 def swing_low(period: int = 5) -> Any:
-    """The latest low that undercuts `period` bars on each side. It is known `period` bars later."""
+    """The latest swing low: a low below the `period` lows before it, and not above the `period` lows after it.
+
+    Args:
+        period: Number of bars on each side of a high or low that make it a swing.
+
+    Returns:
+        The price of the swing. It appears `period` bars after the low, when it is confirmed.
+    """
     return _levels(period)[1].price
 
 
 @formula
 def discount(period: int = 5) -> Any:
-    """Where the close is between the latest swings: from 1 at the low (discount) to -1 at the high (premium)."""
+    """The position of the close between the latest swing low and swing high.
+
+    Args:
+        period: Number of bars on each side of a high or low that make it a swing.
+
+    Returns:
+        A number from 1 at or below the swing low (a discount) to -1 at or above the swing high (a premium).
+    """
     return _discount(swing_high(period), swing_low(period))
 
 
@@ -69,7 +90,14 @@ def _discount(bar: Bar, last: float, top: float, bottom: float) -> float:
 
 @formula
 def liquidity_sweep(period: int = 5) -> Any:
-    """1 if the first bar to trade below the swing low closes at or above it, -1 for the reverse at the high, else 0."""
+    """Signals a bar that is the first to trade beyond the latest swing high or low, but does not close beyond it.
+
+    Args:
+        period: Number of bars on each side of a high or low that make it a swing.
+
+    Returns:
+        1 (bullish) for a sweep of the swing low, -1 (bearish) for a sweep of the swing high, and otherwise 0.
+    """
     top, bottom = _levels(period)
     return bottom.swept - top.swept
 
@@ -87,7 +115,17 @@ def _breaks(period: int) -> Any:
 
 @formula
 def market_structure(period: int = 5) -> Any:
-    """Closes beyond swings, as 1, -1 or 0: `trend`, `bos` (break of structure), `choch` (change of character)."""
+    """Tracks breaks of swing highs and lows. Fields: `trend`, `bos`, `choch`.
+
+    A break is the first close above the latest swing high (1) or below the latest swing low (-1).
+
+    Args:
+        period: Number of bars on each side of a high or low that make it a swing.
+
+    Returns:
+        Three values of 1, -1 or 0. `trend` is the direction of the latest break. `choch` (change of character) marks
+        the bar of a break against the trend, and `bos` (break of structure) marks any other break.
+    """
     return _structure(_breaks(period))
 
 
@@ -118,7 +156,19 @@ def _followed(bar: Bar, zone: _Zone) -> _Zone:
 
 @formula
 def fair_value_gap(min_atr: object = 0.25) -> Any:
-    """The latest gap between a bar and the bar two before it: `side`, `top`, `bottom`, `retest`."""
+    """The latest price gap between a bar and the bar two before it. Fields: `side`, `top`, `bottom`, `retest`.
+
+    Args:
+        min_atr: The size that a gap must exceed, in average true ranges of 14 bars.
+
+    Returns:
+        Four values. `side` is 1 for a bullish zone and -1 for a bearish one, and `top` and `bottom` are its prices.
+        `retest` equals `side` on a later bar that trades into the zone. All are 0 once a bar has closed beyond the
+        zone's far edge.
+
+    Raises:
+        ValueError: `min_atr` is negative.
+    """
     if not isinstance(min_atr, int | float) or min_atr < 0:
         raise ValueError("`min_atr` must be a number that is not negative")
     return _gap(float(min_atr) * atr(), previous(2, high), previous(2, low))
@@ -135,7 +185,19 @@ def _gap(bar: Bar, last: _Zone = _Zone(), least: float = 0.0, first_high: float 
 
 @formula
 def order_block(period: int = 5) -> Any:
-    """The last opposite candle before the latest close beyond a swing: `side`, `top`, `bottom`, `retest`."""
+    """The price zone from which the latest break of a swing began. Fields: `side`, `top`, `bottom`, `retest`.
+
+    After a close above the swing high, the zone is the range of the last falling bar. After a close below the swing
+    low, it is the range of the last rising bar.
+
+    Args:
+        period: Number of bars on each side of a high or low that make it a swing.
+
+    Returns:
+        Four values. `side` is 1 for a bullish zone and -1 for a bearish one, and `top` and `bottom` are its prices.
+        `retest` equals `side` on a later bar that trades into the zone. All are 0 once a bar has closed beyond the
+        zone's far edge.
+    """
     return _order_block(_breaks(period), _opposite_candle(1.0), _opposite_candle(-1.0))
 
 

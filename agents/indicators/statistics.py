@@ -21,7 +21,15 @@ def _covariance(xs: Sequence[float], ys: Sequence[float]) -> float:
 
 @formula
 def stddev(period: int = 20, of: Any = close) -> Any:
-    """Standard deviation of the last `period` values, as a population."""
+    """Population standard deviation of the last `period` values, which divides by n and not by n - 1.
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        of: The input series.
+
+    Returns:
+        The deviation, in the unit of `of`.
+    """
     return _deviation(window(checked_period(period, least=2), of), sma(period, of))
 
 
@@ -35,19 +43,44 @@ def _deviation(bar: Bar, last: float, values: Sequence[float], mean: float) -> f
 
 @formula
 def zscore(period: int = 20, of: Any = close) -> Any:
-    """Distance from the moving average, in standard deviations."""
+    """The distance of a series from its simple moving average, in standard deviations.
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        of: The input series.
+
+    Returns:
+        The z-score, or 0 if all values in the window are equal.
+    """
     return ratio(of - sma(period, of), stddev(period, of), 0.0)
 
 
 @formula
 def slope(period: int = 20, of: Any = close) -> Any:
-    """Slope per bar of the least-squares line through the last `period` values."""
+    """The slope of the least-squares line through the last `period` values.
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        of: The input series.
+
+    Returns:
+        The change per bar, in the unit of `of`.
+    """
     return (wma(period, of) - sma(period, of)) * (6.0 / (checked_period(period, least=2) - 1))
 
 
 @formula
 def correlation(period: int, of: Any, to: Any) -> Any:
-    """Pearson's correlation of two series, from -1 to 1."""
+    """Pearson's correlation of two series over the last `period` bars.
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        of: The first series.
+        to: The second series.
+
+    Returns:
+        A number from -1 to 1, or 0 if either series is constant.
+    """
     return _correlation(window(period, of), window(period, to), stddev(period, of) * stddev(period, to))
 
 
@@ -58,7 +91,16 @@ def _correlation(bar: Bar, last: float, xs: Sequence[float], ys: Sequence[float]
 
 @formula
 def beta(period: int, of: Any, to: Any) -> Any:
-    """Least-squares slope of one series on another: a beta for returns, a hedge ratio for prices."""
+    """The regression slope of one series on another: a beta for returns, or a hedge ratio for prices.
+
+    Args:
+        period: Number of bars in the window; at least 2.
+        of: The dependent series, such as `roc(1)`. Prices are not converted to returns.
+        to: The explanatory series, such as `roc(1).of("SPY")`.
+
+    Returns:
+        The covariance of the two series divided by the variance of `to`, or 0 if `to` is constant.
+    """
     return _beta(window(period, of), window(period, to), stddev(period, to) * stddev(period, to))
 
 
@@ -69,7 +111,14 @@ def _beta(bar: Bar, last: float, ys: Sequence[float], xs: Sequence[float], varia
 
 @formula
 def rank(of: Any) -> Any:
-    """Place of this instrument among those that have a value: 1 for the highest. Equal values share a place."""
+    """The rank of this instrument among the book's instruments, by the current value of a series.
+
+    Args:
+        of: The series to rank by. Instruments that have no value yet are left out.
+
+    Returns:
+        1 for the highest value, 2 for the next, and so on. Ties share the better rank.
+    """
     return _rank(across(of))
 
 
@@ -84,7 +133,14 @@ def _rank(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def market_mean(of: Any) -> Any:
-    """Mean of a series over the instruments that have a value."""
+    """The mean of a series across all of the book's instruments that have a value.
+
+    Args:
+        of: The input series.
+
+    Returns:
+        The mean, in the unit of `of`.
+    """
     return _market_mean(across(of))
 
 
@@ -105,7 +161,19 @@ def _market_mean(bar: Bar, last: float, values: Sequence[float]) -> float:
 
 @formula
 def other(of: Any = close) -> Any:
-    """The value for the other instrument of a pair. The book's first two are a pair, then the next two."""
+    """The value of a series for the other instrument of a pair, for pairs trading.
+
+    The book's first two instruments are a pair, then the next two, and so on.
+
+    Args:
+        of: The input series.
+
+    Returns:
+        The other instrument's latest value.
+
+    Raises:
+        ValueError: The book has an odd number of instruments.
+    """
     return _other(across(of))
 
 

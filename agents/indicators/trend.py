@@ -22,20 +22,41 @@ class _Movement(NamedTuple):
 
 @formula
 def adx(period: int = 14) -> Any:
-    """Wilder's average directional index: the strength of a trend, from 0 to 100."""
+    """Average directional index: the strength of a trend, whichever its direction (Wilder 1978).
+
+    Args:
+        period: Smoothing period, in bars; at least 2.
+
+    Returns:
+        A number from 0 to 100.
+    """
     return rma(period, _movement(checked_period(period, least=2)).dx)
 
 
 @formula
 def plus_di(period: int = 14) -> Any:
-    """Wilder's upward directional indicator, from 0 to 100."""
+    """Positive directional indicator (+DI): upward movement in percent of the true range (Wilder 1978).
+
+    Args:
+        period: Smoothing period, in bars; at least 2.
+
+    Returns:
+        A number from 0 to 100.
+    """
     movement = _movement(checked_period(period, least=2))
     return 100.0 * ratio(movement.up, movement.span, 0.0)
 
 
 @formula
 def minus_di(period: int = 14) -> Any:
-    """Wilder's downward directional indicator, from 0 to 100."""
+    """Negative directional indicator (-DI): downward movement in percent of the true range (Wilder 1978).
+
+    Args:
+        period: Smoothing period, in bars; at least 2.
+
+    Returns:
+        A number from 0 to 100.
+    """
     movement = _movement(checked_period(period, least=2))
     return 100.0 * ratio(movement.down, movement.span, 0.0)
 
@@ -64,7 +85,15 @@ class _Aroon(NamedTuple):
 
 @formula
 def aroon(period: int = 14) -> Any:
-    """How recent the highest high and the lowest low are, from 0 to 100: `up`, `down`."""
+    """How recent the highest high and the lowest low are (Chande 1995). Fields: `up`, `down`.
+
+    Args:
+        period: Number of bars to look back.
+
+    Returns:
+        Two numbers from 0 to 100. `up` is 100 if this bar made the highest high, and 0 if that was `period` bars ago.
+        `down` says the same of the lowest low.
+    """
     return _aroon(window(checked_period(period) + 1, high), window(period + 1, low))
 
 
@@ -86,7 +115,15 @@ class _Supertrend(NamedTuple):
 
 @formula
 def supertrend(period: int = 10, width: float = 3.0) -> Any:
-    """A stop that trails by `width` ATRs and changes sides when a close passes it: `line`, `side` (1 or -1)."""
+    """A trailing stop level that changes sides when a bar closes beyond it. Fields: `line`, `side`.
+
+    Args:
+        period: Period of the average true range (ATR), in bars.
+        width: Distance of the stop from the middle of the bar's range, in ATRs; above 0.
+
+    Returns:
+        Two values. `line` is the stop's price, and `side` is 1 in an uptrend and -1 in a downtrend.
+    """
     return _supertrend(positive("width", width) * atr(period))
 
 
@@ -111,7 +148,18 @@ class _Parabola(NamedTuple):
 
 @formula
 def sar(step: float = 0.02, maximum: float = 0.2) -> Any:
-    """Wilder's parabolic stop and reverse."""
+    """Parabolic stop and reverse: a trailing stop level that accelerates as the trend extends (Wilder 1978).
+
+    Args:
+        step: The first acceleration factor, and its increase at each new extreme.
+        maximum: The largest acceleration factor.
+
+    Returns:
+        The stop's price, which is below the market in an uptrend and above it in a downtrend.
+
+    Raises:
+        ValueError: The arguments do not satisfy `0 < step <= maximum <= 1`.
+    """
     if not positive("step", step) <= positive("maximum", maximum) <= 1.0:
         raise ValueError(f"sar needs step <= maximum <= 1, not {step} and {maximum}")
     return _parabola(float(step), float(maximum)).value
@@ -151,7 +199,19 @@ class _Ichimoku(NamedTuple):
 
 @formula
 def ichimoku(conversion: int = 9, base: int = 26, span: int = 52) -> Any:
-    """Ichimoku's lines, and the cloud that a chart shows at this bar: `conversion`, `base`, `span_a`, `span_b`."""
+    """Hosoda's Ichimoku lines and cloud. Fields: `conversion`, `base`, `span_a`, `span_b`.
+
+    The lagging span is left out, because it would look ahead.
+
+    Args:
+        conversion: Period of the conversion line, in bars.
+        base: Period of the base line, and the shift of the cloud, in bars.
+        span: Period of `span_b`, in bars.
+
+    Returns:
+        Four prices. `conversion` and `base` are the midpoints of the range over their periods. `span_a` and `span_b`
+        are the edges of the cloud that a chart shows at this bar, computed `base` bars ago.
+    """
     fast, slow, slowest = (0.5 * (highest(period) + lowest(period)) for period in (conversion, base, span))
     return _ichimoku(fast, slow, previous(base, 0.5 * (fast + slow)), previous(base, slowest))
 

@@ -35,12 +35,34 @@ _MAX_SWEEPS = 1_000
 
 
 def top(values: Numbers, count: int) -> list[str]:
-    """Return the symbols with the highest values, best first. NaN is left out, and ties go by the alphabet."""
+    """Select the symbols with the highest values.
+
+    Args:
+        values: A number for each symbol. Symbols with NaN are left out.
+        count: How many symbols to select at most.
+
+    Returns:
+        The symbols, highest value first. Ties are in alphabetical order.
+
+    Raises:
+        ValueError: `count` is negative.
+    """
     return bottom({symbol: -value for symbol, value in values.items()}, count)
 
 
 def bottom(values: Numbers, count: int) -> list[str]:
-    """Return the symbols with the lowest values, lowest first."""
+    """Select the symbols with the lowest values.
+
+    Args:
+        values: A number for each symbol. Symbols with NaN are left out.
+        count: How many symbols to select at most.
+
+    Returns:
+        The symbols, lowest value first. Ties are in alphabetical order.
+
+    Raises:
+        ValueError: `count` is negative.
+    """
     if count < 0:
         raise ValueError(f"cannot choose {count} symbols")
     by_alphabet = sorted([symbol for symbol, x in values.items() if not isnan(x)])
@@ -48,35 +70,86 @@ def bottom(values: Numbers, count: int) -> list[str]:
 
 
 def ranks(values: Numbers) -> dict[str, float]:
-    """Return each symbol's place, from 1 for the highest value. Equal values share the mean of their places."""
+    """Rank symbols by their values.
+
+    Args:
+        values: A number for each symbol. Symbols with NaN are left out.
+
+    Returns:
+        Each symbol's rank, from 1 for the highest value. Ties share their mean rank: two leaders both get 1.5.
+    """
     known = {symbol: -values[symbol] for symbol in sorted(values) if not isnan(values[symbol])}
     ordered = sorted(known.values())
     return {symbol: (bisect_left(ordered, x) + bisect_right(ordered, x) + 1) / 2 for symbol, x in known.items()}
 
 
 def total(values: Numbers | Sequence[float]) -> float:
-    """Return the correctly rounded sum of a window, or of numbers by symbol."""
+    """Add numbers up, with a result that does not depend on their order.
+
+    Args:
+        values: A sequence of numbers, or a dict of numbers by symbol.
+
+    Returns:
+        The correctly rounded sum, as from `math.fsum`.
+    """
     return fsum(values.values() if isinstance(values, Mapping) else values)
 
 
 def mean(values: Numbers | Sequence[float]) -> float:
-    """Return the mean of a window, or of numbers by symbol."""
+    """Average numbers, with a result that does not depend on their order.
+
+    Args:
+        values: A sequence of numbers, or a dict of numbers by symbol.
+
+    Returns:
+        The arithmetic mean.
+
+    Raises:
+        ZeroDivisionError: `values` is empty.
+    """
     return total(values) / len(values)
 
 
 def equal(symbols: Iterable[str], gross: float = 1.0) -> dict[str, float]:
-    """Return equal weights that add up to `gross`, which is negative for shorts."""
+    """Give every symbol the same weight.
+
+    Args:
+        symbols: The symbols to hold.
+        gross: The sum of the weights, as a fraction of equity. Make it negative for short positions.
+
+    Returns:
+        Weights by symbol; an empty dict if there are no symbols.
+    """
     return normalized(dict.fromkeys(symbols, 1.0), gross)
 
 
 def normalized(values: Numbers, gross: float = 1.0) -> dict[str, float]:
-    """Return weights in proportion to the values, whose magnitudes add up to `gross`; none if all values are 0."""
+    """Scale numbers into weights: `{"A": 3, "B": -1}` becomes `{"A": 0.75, "B": -0.25}`.
+
+    Args:
+        values: A number for each symbol.
+        gross: The sum of the absolute weights, as a fraction of equity.
+
+    Returns:
+        Weights by symbol; an empty dict if all values are 0.
+    """
     whole = fsum(map(abs, values.values()))
     return {symbol: gross * values[symbol] / whole for symbol in sorted(values)} if whole else {}
 
 
 def capped(weights: Numbers, most: float) -> dict[str, float]:
-    """Return weights of at most `most`. The excess goes to the others in proportion, and to cash once all are full."""
+    """Limit each weight, and share the excess among the other symbols in proportion to their weights.
+
+    Args:
+        weights: Fractions of equity by symbol.
+        most: The largest absolute weight, such as 0.2 for 20 % of equity.
+
+    Returns:
+        Weights by symbol, with their signs kept. If all reach the limit, the remainder stays in cash.
+
+    Raises:
+        ValueError: `most` is not above 0.
+    """
     if not most > 0.0:
         raise ValueError("capped needs a largest weight above 0")
     result, gross = dict(sorted(weights.items())), fsum(map(abs, weights.values()))
@@ -88,7 +161,17 @@ def capped(weights: Numbers, most: float) -> dict[str, float]:
 
 
 def covariance(windows: Mapping[str, Sequence[float]]) -> dict[str, dict[str, float]]:
-    """Return the sample covariance of each pair of symbols, from windows of the same length."""
+    """Compute the sample covariance matrix, dividing by n - 1.
+
+    Args:
+        windows: The last n returns of each symbol, as from `across(window(60, roc(1)))`.
+
+    Returns:
+        A dict of dicts, read as `matrix["SPY"]["TLT"]`. It is in the squared unit of the returns, and not annualized.
+
+    Raises:
+        ValueError: There are no windows, they differ in length, or they have fewer than 2 values.
+    """
     symbols, lengths = sorted(windows), sorted({len(window) for window in windows.values()})
     if len(lengths) != 1 or lengths[0] <= 1:
         raise ValueError("covariance needs windows of one length, at least 2: `across(window(60, roc(1)))`")
@@ -101,14 +184,35 @@ def covariance(windows: Mapping[str, Sequence[float]]) -> dict[str, dict[str, fl
 
 
 def volatility(weights: Numbers, matrix: Matrix) -> float:
-    """Return the standard deviation of a portfolio's return, in the unit of the returns behind the covariances."""
+    """Compute the standard deviation of a portfolio's return, `sqrt(w' C w)`.
+
+    Args:
+        weights: Fractions of equity by symbol.
+        matrix: Covariances, as from `covariance`.
+
+    Returns:
+        The volatility in the unit of the returns behind `matrix`: percent per bar for `roc(1)`.
+
+    Raises:
+        KeyError: A symbol of `weights` is not in `matrix`.
+    """
     return sqrt(max(fsum(x * y * matrix[a][b] for a, x in weights.items() for b, y in weights.items()), 0.0))
 
 
 def solve(matrix: Matrix, values: Numbers) -> dict[str, float]:
-    """Return the x for which matrix times x equals `values`, by Gauss-Jordan elimination with partial pivoting.
+    """Solve the linear system `matrix · x = values`, by Gauss-Jordan elimination with partial pivoting.
 
-    Only the symbols of `values` take part. Raises ValueError if there is no single solution.
+    With a covariance matrix and a 1 for every symbol, x is proportional to the minimum-variance weights.
+
+    Args:
+        matrix: A square matrix as a dict of dicts. Symbols that are not in `values` are ignored.
+        values: The right-hand side, by symbol.
+
+    Returns:
+        The solution x, by symbol.
+
+    Raises:
+        ValueError: The matrix is singular.
     """
     symbols = sorted(values)
     square = _square(matrix, symbols)
@@ -125,10 +229,18 @@ def solve(matrix: Matrix, values: Numbers) -> dict[str, float]:
 
 
 def risk_parity(matrix: Matrix) -> dict[str, float]:
-    """Return the long weights, adding up to 1, with which each symbol contributes the same variance.
+    """Compute long-only weights with which every symbol contributes equally to the portfolio's variance.
 
-    This is cyclical coordinate descent (Griveau-Billion, Richard and Roncalli 2013). A symbol whose price stands still
-    is left out. Raises ValueError if some mix of the others has no risk.
+    The method is cyclical coordinate descent (Griveau-Billion, Richard and Roncalli 2013).
+
+    Args:
+        matrix: Covariances, as from `covariance`. A symbol with zero variance is left out.
+
+    Returns:
+        Weights by symbol that add up to 1.
+
+    Raises:
+        ValueError: The method does not converge, because some mix of the symbols has almost no risk.
     """
     symbols = [symbol for symbol in sorted(matrix) if matrix[symbol][symbol] > 0.0]
     square, x = _square(matrix, symbols), np.zeros(len(symbols))

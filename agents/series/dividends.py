@@ -1,4 +1,4 @@
-"""Closes that do not fall by dividends. Later ones are raised, so that no value changes in hindsight."""
+"""Adjusts closes for dividends. Prices after a dividend are scaled up, so that past values never change."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ from quorum.agents.series.define import Bar, Series, close, indicator
 
 
 class Reinvested(NamedTuple):
-    """What one share has become by its dividends. A strategy's host writes all fields but the first."""
+    """The number of shares that one share has grown to by reinvesting its dividends.
+
+    The code that runs the strategy sets all fields except `shares` when a dividend arrives.
+    """
 
     shares: float = 1.0
     due: float = 1.0
@@ -20,10 +23,14 @@ class Reinvested(NamedTuple):
 
 @indicator
 def reinvested(bar: Bar, last: Reinvested = Reinvested()) -> Reinvested:
-    """Count a dividend from the first bar with a later price: not one that closes late, or repeats the last close."""
+    """Apply a pending dividend to the number of shares, on the first bar that has a price from after the dividend.
+
+    A bar that only repeats the last price before the dividend does not count.
+    """
     if last.shares == last.due or (bar.close == last.close and bar.volume in (0.0, last.volume)):
         return last
     return last._replace(shares=last.due)
 
 
 adjusted_close: Any = close * Series("every", (reinvested(), 0)).shares  # counted on the book's own bars
+"""The series of closes with dividends reinvested. Prices after a dividend are scaled up; past values never change."""

@@ -1,6 +1,6 @@
-"""The vocabulary of a `@portfolio`: what its function sees, and when it is called.
+"""The `@portfolio` decorator, and the `Day` that a portfolio function receives.
 
-It sees instruments by symbol and in alphabetical order, so nothing that it computes can depend on the book's order.
+The function sees symbols in alphabetical order, so reordering a book's `instruments` cannot change its weights.
 """
 
 from __future__ import annotations
@@ -19,20 +19,24 @@ _ALL_PCT = 100
 
 
 class Day(NamedTuple):
-    """The book at the close of a period. The date is that of the last bar."""
+    """The date and the account at a rebalance. A `@portfolio` function receives it as its first argument."""
 
     year: int
+    """Year of the period's last bar."""
     month: int
+    """Month of the period's last bar, from 1 to 12."""
     day: int
+    """Day of the month of the period's last bar, from 1."""
     weekday: int
-    """0 is Monday."""
+    """Day of the week, from 0 for Monday to 6 for Sunday."""
     symbols: tuple[str, ...]
-    """The members of the universe for which every `across` has a value, in alphabetical order."""
+    """The symbols in the universe that have a value for every `across` parameter, in alphabetical order."""
     held: Mapping[str, float]
-    """The weight of each open position, by symbol."""
+    """Each open position as a fraction of equity, by symbol; negative if short."""
     equity: float
+    """Cash plus the value of all positions, in the book's currency."""
     last: Mapping[str, float]
-    """The weights that the function has last returned, without zeros, whatever risk has made of them."""
+    """The non-zero weights that the function returned last time, before risk limits were applied. Empty at first."""
 
 
 @dataclass(frozen=True)
@@ -51,9 +55,29 @@ def portfolio(*, every: str = "month", tolerance_pct: float = 0.0) -> Callable[[
 def portfolio(
     function: Function | None = None, /, *, every: str = "month", tolerance_pct: float = 0.0
 ) -> Definition | Callable[[Function], Definition]:
-    """Mark the function `(day, ...)` that returns the wanted shares of equity at the close of each period.
+    """Mark a function as a portfolio strategy, which returns target weights at the close of each period.
 
-    A position that is within `tolerance_pct` of its weight, in percent of equity, is not resized.
+    Weights are fractions of equity by symbol, negative for shorts. A position whose symbol is left out is closed, so
+    `{}` means all cash. Returning None changes nothing. See docs/guides/portfolios.md.
+
+    Args:
+        function: A function `(day, ...)` of a `Day`. Further parameters work as in a `@rule`, and one with the default
+            `across(...)` receives a dict by symbol.
+        every: How often to rebalance: `"bar"`, `"session"`, `"week"`, `"month"`, `"quarter"`, `"year"`, or a multiple
+            such as `"2 weeks"`.
+        tolerance_pct: A position is not resized if it is this close to its weight, in percent of equity.
+
+    Returns:
+        The marked strategy, or a decorator if `function` is left out.
+
+    Raises:
+        TypeError: The first parameter is not `day`, or the parameters include `*` or `**`.
+        ValueError: `every` has another form, or `tolerance_pct` is not from 0 to 100.
+
+    Example:
+        @portfolio(every="month")
+        def weights(day, gain=across(roc(126))):
+            return equal(top(gain, 3))
     """
     found = re.fullmatch(r"(?:([1-9][0-9]{0,2}) )?(bar|session|day|week|month|quarter|year)s?", str(every))
     if found is None or isinstance(function, str):

@@ -1,4 +1,4 @@
-"""The confluence score: a weighted mean of named signals, whose shares the log spells out."""
+"""The confluence score: a weighted mean of named signals. The log shows how much each signal contributed."""
 
 from __future__ import annotations
 
@@ -12,7 +12,24 @@ from quorum.agents.series.define import Bar, Series, indicator, single
 
 
 def confluence(*unnamed: object, **signals: Any) -> Any:
-    """Weighted mean of named signals, from -1 to 1, that the log explains: `confluence(trend=(a, 2), sweep=b)`."""
+    """Weighted mean of several named signals, each clipped to the range from -1 to 1.
+
+    The log shows how much each signal contributed to the score.
+
+    Args:
+        *unnamed: Not allowed, because every signal needs a name.
+        **signals: A series, which has the weight 1, or a pair of a series and its weight.
+
+    Returns:
+        A score from -1 to 1.
+
+    Raises:
+        TypeError: A signal has no name, or is not a series.
+        ValueError: A weight is negative, or all weights are 0.
+
+    Example:
+        confluence(structure=(market_structure().trend, 2), sweep=recent(10, liquidity_sweep()))
+    """
     pairs = [each if isinstance(each, tuple) else (each, 1.0) for each in signals.values()]
     if unnamed or not pairs or any([isinstance(part, Series) for part in pair] != [True, False] for pair in pairs):
         raise TypeError("confluence takes named series, with or without a weight: confluence(trend=(a, 2), sweep=b)")

@@ -1,4 +1,4 @@
-"""`quorum.replay` and `quorum.sweep`: the commands of the same names, as functions."""
+"""`quorum.replay` and `quorum.sweep`: run one backtest, or a grid of backtests, from Python."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ from quorum.strategies.host.functions import as_strategy
 
 
 class CaveatWarning(UserWarning):
-    """A result could mislead, for example because the book stopped trading early."""
+    """Warns that a backtest's result could mislead, for example because trading stopped early.
+
+    `replay` and `sweep` issue this warning. The result's `caveats` has the full sentences.
+    """
 
 
 @keys_restored()
@@ -58,33 +61,51 @@ def replay(
     report: bool | None = None,
     **changes: object,
 ) -> Run:
-    """Backtest a book and return the run: `quorum.replay("btc.yaml", cash=50_000, risk={"order_pct": 5})`.
+    """Backtest a book, or a signal on a data frame of prices, and save the results in a folder.
+
+    A book is the configuration of one account: its instruments, strategy, limits and costs. Pass at most one of
+    `signal`, `weights` and `rule`. `signal`, `weights` and `series` need `bars`. See docs/guides/python.md and
+    docs/guides/frames.md.
 
     Args:
-        book: Path of a BOOK.yaml, or a dict with the same settings. Default: one that is fitted to `bars`.
-        bars: Prices to replay in place of an archive, from pandas, Polars or Arrow: one frame, a dict of frames by
-            symbol, yfinance's columns, or a table of closes. They are saved in runs/data-DIGEST. See
-            docs/guides/frames.md.
-        signal: The position to hold once the bar of each label has closed, where 1 is full: a column, its name in
-            `bars`, or a frame with a column for each symbol. NaN changes nothing.
-        weights: Shares of equity, with a column for each symbol. Each row is a rebalance once its bar has closed.
-        series: Numbers for the rule's `series`, by name. They count from their `known_at`, or the end of their day.
-        rule: A function of `bar, last`, of `day` or of a frame; a file relative to the working directory; or a rule
-            of the library. Default: the book's.
-        params: Values for the rule's parameters, which a book has under `strategy.with`.
-        archive: Market data and texts: folder, file or s3://BUCKET/PREFIX. Default: the book's.
-        start: A date or time; UTC unless it has a time zone.
-        end: Like `start`, exclusive.
-        verdicts: Run or archive whose recorded answers are used first.
-        cassette: Folder of recorded model calls. Missing answers are asked, within the budget, and saved.
-        out: Folder of the run. Default: runs/NAME-DIGEST, which only the same book and options replace.
-        log: "decisions" omits questions and answers. It is faster, but cannot be audited.
-        report: Whether to write report.html. Default: unless `bars` are given, since a run displays itself.
-        **changes: Settings that replace the book's. A dict changes only the settings that it names.
+        book: Path of a book's YAML file, or a dict with the same settings. Default: a book derived from `bars`.
+        bars: Prices to use in place of an archive, from pandas, Polars or Arrow, with a row per bar: one OHLCV frame, a
+            dict of frames by symbol, a download from yfinance, or a table with a column of closes for each symbol. A
+            copy is saved in `runs/data-DIGEST`.
+        signal: The position to hold after each row's bar has closed: 1 is fully long, 0 flat, -1 fully short, and NaN
+            keeps the position. Pass a column, the name of a column of `bars`, or a frame with a column for each symbol.
+        weights: Target fractions of equity, with the shape (rebalances, symbols). Each row is traded after its bar has
+            closed.
+        series: External data by name, which the rule reads with the indicator `series`. A value becomes visible at its
+            `known_at`, or else at the end of its day.
+        rule: The strategy: a function as for `@rule`, `@portfolio` or `@columns`, the path of a Python file relative to
+            the working directory, or the name of a built-in rule. Default: the book's.
+        params: Values for the strategy's parameters, such as `{"buy": 25}`. A book has these under `strategy.with`.
+        archive: Where the market data and news are: a folder, a file or `s3://BUCKET/PREFIX`. Default: the book's.
+        start: Date or time at which the backtest begins, in UTC unless it has a time zone.
+        end: Date or time before which the backtest ends.
+        verdicts: An earlier run or an archive. The models' answers that it recorded are reused before any model is
+            asked.
+        cassette: Folder that caches model calls. A missing answer is requested from the model, within the book's
+            budget, and saved there.
+        out: Folder for the results. Default: `runs/NAME-DIGEST`, which only a call with the same book and options
+            overwrites.
+        log: `"decisions"` leaves the voters' questions and answers out of the log. That is faster, but the run cannot
+            be audited.
+        report: Whether to write `report.html`. By default it is written unless you pass `bars`.
+        **changes: Settings that override the book's, such as `cash=50_000`. A dict changes only the settings that it
+            names, and a list replaces the whole list.
+
+    Returns:
+        The finished `Run`, with its metrics, trades and daily returns.
 
     Raises:
-        QuorumError: The book or the archive cannot be used, or an agent failed.
+        QuorumError: The arguments, the book or the data are invalid, or the strategy or the engine failed.
         KeyboardInterrupt: The run was interrupted. The message names the folder of the partial run.
+
+    Example:
+        run = quorum.replay("examples/btc.yaml", end="2024-01-07", risk={"order_pct": 5})
+        print(run.metrics["total_return_pct"])
     """
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
@@ -125,12 +146,38 @@ def sweep(
     workers: int = 2,
     **changes: object,
 ) -> Sweep:
-    """Replay a book under every combination of values: `quorum.sweep("btc.yaml", {"risk.order_pct": [5, 10]})`.
+    """Backtest every combination of the given values (a grid search), and rank the results.
 
-    `vary` has the values to try, by their path in the book or by the name of a rule's parameter. Under "signal" or
-    "weights" it has alternatives for that argument: a dict by name, or a frame with a signal in each column.
-    Each of the `workers` processes loads the archive into memory. The other arguments and the errors are those of
-    `quorum.replay`; `changes` apply to all combinations.
+    Args:
+        book: Path of a book's YAML file, or a dict of settings. Default: a book derived from `bars`.
+        vary: The values to try, by the path of a setting or the name of a strategy's parameter. The keys `"signal"` and
+            `"weights"` take alternatives for those arguments: a dict by name, or a frame with one signal in each
+            column.
+        bars: Prices to use in place of an archive, as in `replay`.
+        signal: The position to hold after each bar, as in `replay`.
+        weights: Target fractions of equity, as in `replay`.
+        series: External data by name, as in `replay`.
+        rule: The strategy, as in `replay`. If it is a function and not a file, only one process is used.
+        params: Values for the strategy's parameters that are not varied.
+        archive: Where the market data and news are. Default: the book's.
+        start: Date or time at which each backtest begins, in UTC unless it has a time zone.
+        end: Date or time before which each backtest ends.
+        verdicts: An earlier run or an archive whose recorded model answers are reused.
+        cassette: Folder that caches model calls.
+        out: Folder for the results. Default: `runs/NAME-sweep-DIGEST`.
+        workers: Number of processes. Each loads the whole archive into memory.
+        **changes: Settings that override the book's in all combinations.
+
+    Returns:
+        A `Sweep`, with one row per combination and a test of whether the best one is more than luck.
+
+    Raises:
+        QuorumError: The arguments, the book or the data are invalid.
+        KeyboardInterrupt: The sweep was interrupted. The message names the file with the finished combinations.
+
+    Example:
+        swept = quorum.sweep("examples/btc.yaml", {"risk.order_pct": [5, 10]}, end="2024-01-04")
+        unseen = quorum.replay("examples/btc.yaml", start="2024-01-04", **swept.best)
     """
     if workers < 1:
         raise BookError(f"workers cannot be {workers}; use 1 or more")
@@ -225,7 +272,7 @@ def sources_of(
     verdicts: Location | None,
     cassette: Location | None,
 ) -> Sources:
-    """Return what a call reads. Raises BookError if there is no archive."""
+    """Return a backtest's inputs: archive, period and recorded model answers. Raises BookError without an archive."""
     if archive is None and not book.archive:
         raise BookError(f"{path}: has no archive; set `archive` in the book, or pass archive=PATH")
     first, last = (None if at is None else str(at) for at in (start, end))

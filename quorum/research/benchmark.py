@@ -58,13 +58,15 @@ class Growth(NamedTuple):
 
 
 class Benchmarked(Displayed):
-    """A run beside a benchmark, measured between the dates that both have.
+    """A run's performance against a benchmark, measured between the dates that both have. `Run.against` returns it.
 
     Attributes:
-        alpha_pct: Yearly return, in percent, beyond what cash and the benchmark explain. None if that never moved.
-        beta: Slope of the run's returns on the benchmark's, both net of the cash rate. None like `alpha_pct`.
-        metrics: The measures of both curves, at the ends of those days.
-        sentence: What the benchmark is, and which days were compared.
+        alpha_pct: Annual return, in percent, beyond what the cash rate and the benchmark explain. None if the benchmark
+            never moved.
+        beta: Regression slope of the run's returns on the benchmark's, both net of the cash rate. None if the benchmark
+            never moved.
+        metrics: The `Metrics` of the run (column `book`) and of the benchmark (column `benchmark`), from daily closes.
+        sentence: A sentence that says what the benchmark is, and which days were compared.
     """
 
     def __init__(self, own: Growth, cash: Growth, benchmark: Growth, periods_per_year: int) -> None:

@@ -26,25 +26,48 @@ _METRICS = attributes(metric=TEXT, a=AMOUNT, b=AMOUNT, difference=AMOUNT)
 
 
 def compare(a: Run | Location, b: Run | Location) -> Comparison:
-    """Compare two runs, or the folders of two. Raises ArchiveError if a folder has no finished run."""
+    """Compare the settings and the metrics of two runs.
+
+    Args:
+        a: The baseline: a `Run` or its folder.
+        b: The run to compare with the baseline, or its folder.
+
+    Returns:
+        A `Comparison`, whose differences are b minus a.
+
+    Raises:
+        ArchiveError: A folder has no finished run.
+    """
     return Comparison(*(run if isinstance(run, Run) else Run(run) for run in (a, b)))
 
 
 def luck(result: Run | Sweep | Location, *, other_trials: int = 0) -> Verdict:
-    """Judge a run, or the best row of a sweep or an experiment, against all trials made on its data so far.
+    """Test whether luck could explain a result, given how many backtests you have run on the same data.
 
-    `other_trials` are backtests that the log lacks. Raises ArchiveError if the folder has no daily returns.
+    Quorum counts those backtests in its log of trials. See docs/guides/experiments.md.
+
+    Args:
+        result: A `Run`, a `Sweep`, or the folder of a run, a sweep or an experiment. Of several runs, the best is
+            tested.
+        other_trials: Number of further backtests on this data that Quorum has not counted, such as those in another
+            tool.
+
+    Returns:
+        A `Verdict` with the conclusion and its statistics.
+
+    Raises:
+        ArchiveError: The folder has no daily returns.
     """
     return read_choice(result.folder if isinstance(result, Run | Sweep) else Path(result)).verdict(other_trials)
 
 
 class Comparison(Displayed):
-    """Two runs side by side.
+    """The settings and metrics of two runs side by side, as `quorum.compare` returns them.
 
     Attributes:
-        settings: The settings that differ.
-        metrics: Every metric of both runs, and the difference b - a.
-        caveats: What makes the comparison unfair, such as different periods, and each run's own caveats.
+        settings: A `Table` of the settings that differ, with the columns `setting`, `a` and `b`.
+        metrics: A `Table` with the columns `metric`, `a`, `b` and `difference`, which is b minus a.
+        caveats: Sentences on what makes the comparison unfair, such as different periods, and each run's own caveats.
     """
 
     def __init__(self, a: Run, b: Run) -> None:
@@ -55,7 +78,11 @@ class Comparison(Displayed):
         self.caveats = tuple(compared.caveats)
 
     def plot(self) -> Figure:
-        """Return a plotly figure of both runs' returns over time."""
+        """Draw the returns of both runs over time.
+
+        Returns:
+            A plotly figure.
+        """
         return returns_chart({name: run.marks for name, run in self._runs.items()})
 
     def _parts(self) -> Sequence[str | Table]:
@@ -63,13 +90,14 @@ class Comparison(Displayed):
 
 
 class Sweep(Displayed):
-    """The results of `quorum.sweep`.
+    """The results of a grid search, as `quorum.sweep` returns them.
 
     Attributes:
-        folder: Where sweep.csv, sweep.html and daily_returns.parquet are.
-        verdict: Whether the best row is more than luck: its `sentence`, `finding` and `figures`.
-        results: One row per combination, the best first. Failed ones are last and have no figures.
-        caveats: Failures, runs that did not trade to the end, and settings that changed nothing.
+        folder: Path of the folder with `sweep.csv`, `sweep.html` and `daily_returns.parquet`.
+        verdict: A `Verdict` on whether the best combination is more than luck.
+        results: A `Table` with the settings and metrics of each combination, the best first. Combinations that failed
+            are last and have no metrics.
+        caveats: Sentences on failures, on runs that stopped trading early, and on settings that changed nothing.
     """
 
     def __init__(self, folder: Path, outcomes: Sequence[Outcome], verdict: Verdict = NO_RESULT) -> None:
@@ -82,14 +110,21 @@ class Sweep(Displayed):
 
     @property
     def best(self) -> dict[str, Any]:
-        """The first row's settings: `quorum.replay(book, **sweep.best)`. Raises BookError if none traded to the end."""
+        """The settings of the best combination, ready for `quorum.replay(book, **swept.best)`.
+
+        Reading this raises BookError if no combination traded to the end of the period.
+        """
         done = ranked(self._outcomes)
         if not done or not done[0].traded_to_the_end:
             raise BookError("no combination traded to the end, so none is the best; `results` has the reasons")
         return dict(done[0].setting)
 
     def plot(self) -> Figure:
-        """Return the chart of sweep.html as a plotly figure: lines for one varied setting, heat maps for more."""
+        """Draw the results: lines if one setting was varied, and heat maps if several were.
+
+        Returns:
+            A plotly figure.
+        """
         return sweep_chart([outcome for outcome in self._outcomes if not outcome.failure])
 
     def _parts(self) -> Sequence[str | Table]:

@@ -35,10 +35,27 @@ def features(
     end: str | date | None = None,
     **changes: object,
 ) -> Table:
-    """Return the rows that a replay would pass to the book's `@columns` function, whose files need not exist yet.
+    """Compute the input rows of a book's `@columns` strategy, so that you can train a model on them.
 
-    The columns are the fields of `bar`, and then the model's features. Rows are in order of time, so instruments
-    alternate. The arguments are those of `quorum.replay`. Raises QuorumError if the book or the archive cannot be used.
+    These are the rows that a backtest would pass to the strategy. The model's files need not exist yet. See
+    docs/guides/machine-learning.md.
+
+    Args:
+        book: Path of a book's YAML file, or a dict of settings.
+        rule: Path of the Python file with the `@columns` function. Default: the book's `strategy.rule`.
+        params: Values for the function's parameters.
+        archive: Where the market data is. Default: the book's.
+        start: Date or time at which the rows begin, in UTC unless it has a time zone.
+        end: Date or time before which the rows end.
+        **changes: Settings that override the book's, as in `replay`.
+
+    Returns:
+        A `Table` with one row per bar and instrument, sorted by time. Its columns are the fields of `Bar`, followed by
+        the function's features as floats.
+
+    Raises:
+        QuorumError: The book is invalid, its strategy is not a Python file, or the period is too short for all features
+            to get a value.
     """
     data, path = changed_settings(book, rule, params, changes, archive)
     match data:

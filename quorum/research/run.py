@@ -64,23 +64,31 @@ VOTERS: Columns[Row] = {
 
 
 class Run(Displayed):
-    """A finished replay: `quorum.replay` returns one, and `quorum.Run("runs/btc")` opens one.
+    """The results of a backtest or of a live session, as tables and charts.
 
-    `quorum.Run("s3://bucket/lake", book="btc")` opens a live session with its recorded fills. Its folder is temporary.
+    `quorum.replay` returns a run, and `quorum.Run("runs/btc")` opens a saved one. Times are in UTC, and amounts are
+    floats in the book's currency. Tables are read on first use, and raise ArchiveError if a later run has overwritten
+    the folder.
+
+    Args:
+        folder: A run's folder, or a lake (the permanent record of live trading), such as `s3://bucket/lake`.
+        naming: The time zone and symbols with which daily tables are labeled. `quorum.replay` sets it; leave it out.
+        book: Name of the book to open, if `folder` is a lake with several.
 
     Attributes:
-        folder: Where its log and report.html are. The run itself can be passed wherever this path is expected.
-        book: All settings that it traded with.
-        summary: The contents of summary.json.
-        caveats: What to know before quoting a figure.
+        folder: Path of the folder with the log and `report.html`; a temporary one for a lake. You can pass the run
+            itself wherever a path is expected.
+        book: All settings that the run traded with.
+        summary: The contents of `summary.json`.
+        caveats: Sentences on what could make the result misleading. Read them before you quote a figure.
+
+    Raises:
+        ArchiveError: The folder has no finished run.
+        DivergedError: The lake is damaged.
     """
 
     def __init__(self, folder: Location, naming: Naming | None = None, *, book: str = "") -> None:
-        """Read the summary; the log is read when a table needs it. Raises ArchiveError unless the run has finished.
-
-        `quorum.replay` passes the `naming` of its bars. A lake is read at once, and raises DivergedError if it is
-        damaged; `book` chooses among its books.
-        """
+        """Read the summary. A run's log is read when a table needs it, but a lake is read at once."""
         self._naming = naming or Naming()
         with ExitStack() as opened:
             finished = Finished.read(opened.enter_context(open_source(fspath(folder), book)).folder.absolute())
@@ -90,33 +98,56 @@ class Run(Displayed):
 
     @cached_property
     def metrics(self) -> Metrics:
-        """The measures of docs/reference/metrics.md: `run.metrics["sharpe"]`."""
+        """Performance figures of the run and of buy and hold, as in `run.metrics["sharpe"]`.
+
+        docs/reference/metrics.md defines them.
+        """
         return Metrics.beside(METRICS, book=self.summary.metrics, buy_and_hold=self.summary.buy_and_hold)
 
     @cached_property
     def trades(self) -> Table:
-        """One row per round trip, from flat to flat, as in round_trips.csv."""
+        """One row per round trip: a position from its first fill until it is flat or reversed.
+
+        The columns are `number`, `instrument`, `side`, `opened_at`, `closed_at`, `holding_s`, `quantity`,
+        `entry_price`, `exit_price`, `gross_pnl`, `fees`, `funding`, `net_pnl`, `return_pct`, `entry_reason`,
+        `exit_reason`, `entry_order_ids` and `exit_order_ids`. `net_pnl` is null while the position is open.
+        """
         return Table.of(ROUND_TRIPS, numbered_trades(self._results.trading.trips()))
 
     @cached_property
     def fills(self) -> Table:
-        """One row per fill, delisting or cash in lieu, as in trades.csv."""
+        """One row per fill. A delisting, or cash paid for a fractional share, also has a row.
+
+        The columns are `timestamp`, `instrument`, `action` (BUY or SELL), `quantity`, `price`, `fee`, `pnl` (realized,
+        before the fee), `equity`, `reasoning`, `verdict_ids` and `order_id`.
+        """
         return Table.of(FILLS, self._results.fills())
 
     @cached_property
     def orders(self) -> Table:
-        """One row per order, including stops and targets, with what became of it."""
+        """One row per order, including stops and take-profits.
+
+        The columns are `time`, `instrument`, `side`, `role`, `order_type`, `auction`, `quantity`, `limit_price`,
+        `trigger_price`, `trigger_distance`, `trigger_pct`, `status` (at the end of the run), `filled_quantity`,
+        `average_price` and `order_id`.
+        """
         return _orders(RunDir(self._finished().folder))
 
     @cached_property
     def returns(self) -> Returns:
-        """Each trading day's return as a fraction, under its date. A day with only the starting price has none."""
+        """The return of each trading day as a fraction: 0.01 is 1 %.
+
+        A first day that has only the starting price is left out.
+        """
         returns = self._days.returns(self._times, self._marks["equity"].to_numpy())
         return Returns(self._dates[self._days.first :], {"return": returns}, self._naming.zone)
 
     @cached_property
     def positions(self) -> Daily:
-        """Each instrument's signed share of equity at the end of each trading day, under its symbol or else its id."""
+        """Positions at the end of each trading day, as fractions of equity that are negative if short.
+
+        Each instrument has a column, named by its symbol. If two instruments share a symbol, ids are used.
+        """
         times, equity = self._times[self._days.ends(self._times)], self.equity["equity"].to_numpy()
         times[-1:] = NEVER  # the last mark includes fills that were reported after it
         worth = self._results.exposure.known_at(times, self._results.prices)
@@ -127,21 +158,31 @@ class Run(Displayed):
 
     @cached_property
     def equity(self) -> Daily:
-        """The last of the `marks` of each trading day. `time` is that of its last price, with midnight as 23:59:59."""
+        """Equity, cash, drawdown and the value of buy and hold at the end of each trading day.
+
+        The column `time` is the time of the day's last price. Midnight is shown as 23:59:59 of the day that it ends.
+        """
         days, rows = self._days, self._marks.take(self._days.ends(self._times))
         time = pa.array(days.closes - (days.closes % NS_PER_DAY == 0), TIME)
         return Daily(self._dates, {name: rows[name] for name in rows.column_names} | {"time": time}, self._naming.zone)
 
     @cached_property
     def marks(self) -> Table:
-        """The accounts every `mark_every_min`, also while the market is closed, as in equity.parquet."""
+        """The intraday equity curve: one row every `mark_every_min` minutes, also while the market is closed."""
         return Table(self._marks)
 
     def against(self, benchmark: object = None) -> Benchmarked:
-        """Return alpha, beta and the other measures beside a benchmark's: `run.against("SPY").beta`.
+        """Measure the run against a benchmark, as in `run.against("SPY").beta`.
 
-        `benchmark` is an instrument of the book, another run or its folder, or a Series, frame or CSV file of dated
-        prices or returns. Default: buy and hold. Raises BookError if it is none of these, or shares too few dates.
+        Args:
+            benchmark: An instrument of the book, another run or its folder, or a Series, frame or CSV file with dates.
+                Numbers are read as prices if all are above zero, and otherwise as returns. Default: buy and hold.
+
+        Returns:
+            Alpha, beta and the metrics of both sides, measured between the dates that they share.
+
+        Raises:
+            BookError: The benchmark is none of these, or shares too few dates with the run.
         """
         cash = Growth.of("cash", self._days, self._days.cash_returns(self._times, self.book))
         other = self._benchmark(benchmark).redated(self._dates, self._days.dates)
@@ -149,27 +190,64 @@ class Run(Displayed):
 
     @cached_property
     def attribution(self) -> Table:
-        """The profit by source, model, instrument, regime, side, holding time and hour; see docs/guides/explaining.md."""
+        """The profit broken down by source, model, instrument, regime, side, holding time and hour.
+
+        The columns are `by` (the breakdown), `name` (the group within it), `trades` and `pnl`.
+        """
         tables = attribute(self._results).by
         return Table.of(PARTS, [(by, part) for by, parts in tables.items() for part in parts])
 
     def frictions(self, archive: Location | None = None) -> Table:
-        """Replay the run up to 8 times, and return what each friction took or added; see docs/guides/explaining.md.
+        """Measure how much fees, slippage and other frictions changed the return.
 
-        The `step` of a row is idea (no frictions), lots, fees, slippage, delay, limits, breakers or votes. `change_pct`
-        adds up to the run's return and `change` to its profit; `return_pct` is the return so far. `archive` names the
-        run's data if it has moved. Raises QuorumError if the run cannot be reproduced.
+        This repeats the backtest up to 8 times, first without frictions and then adding one at a time. See
+        docs/guides/explaining.md.
+
+        Args:
+            archive: Where the run's market data is now, if it has moved.
+
+        Returns:
+            One row per `step`: idea (no frictions), lots, fees, slippage, delay, limits, breakers and votes. The column
+            `change_pct` adds up to the run's return, and `change` to its profit. `return_pct` is the return after that
+            step.
+
+        Raises:
+            QuorumError: The run cannot be reproduced.
         """
         from quorum.research.frictions import friction_table  # noqa: PLC0415 - a replay does not need it
 
         return friction_table(self._finished(), archive)
 
     def earnings(self, workers: int = 1) -> Table:
-        """Replay every coalition of voters, and return what each voter earned; see docs/guides/explaining.md."""
+        """Measure how much of the profit each voting model contributed, net of what its calls cost.
+
+        This repeats the backtest with every subset of the voters. See docs/guides/explaining.md.
+
+        Args:
+            workers: Number of processes.
+
+        Returns:
+            The columns `voter`, `share` (its part of the profit, in the book's currency), `bill_usd`, `net`, and `low`
+            and `high`, the 95 % interval of `net`. If there is a bill and the book is not kept in dollars, `net` is
+            null and the interval is that of `share`.
+
+        Raises:
+            QuorumError: The run cannot be reproduced.
+        """
         return Table.of(VOTERS, earnings_of(self._finished(), workers=workers).rows)
 
     def plot(self, instrument: str | None = None) -> Figure:
-        """Return a plotly figure of equity, drawdown, and the trades in one instrument."""
+        """Draw the equity, the drawdown, and the trades in one instrument.
+
+        Args:
+            instrument: Id of the instrument whose trades are drawn. Default: the run's first instrument.
+
+        Returns:
+            A plotly figure.
+
+        Raises:
+            BookError: The run has no such instrument.
+        """
         traded = self.summary.instruments
         if instrument is not None and instrument not in traded:
             raise BookError(f"{instrument} is not an instrument of this run; use one of {', '.join(traded)}")

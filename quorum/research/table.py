@@ -25,9 +25,10 @@ _MICROS = pa.timestamp("us", tz="UTC")
 
 
 class Table:
-    """An Arrow table with `to_pandas()` and `to_polars()`. All other methods are those of `pyarrow.Table`.
+    """A table of results that converts to pandas, Polars or Arrow.
 
-    It wraps pyarrow's class, which has no `to_polars` and cannot be extended.
+    It wraps a `pyarrow.Table` and has all its methods, such as `select`, `filter` and `to_pylist`. `table["name"]` is a
+    column, and `len(table)` is the number of rows. Times are in UTC, to the microsecond.
     """
 
     def __init__(self, arrow: pa.Table) -> None:
@@ -41,16 +42,37 @@ class Table:
         return cls(arrow_table(columns, items))
 
     def to_arrow(self) -> pa.Table:
-        """Return the `pyarrow.Table` itself."""
+        """Unwrap the table without copying it.
+
+        Returns:
+            A `pyarrow.Table`.
+        """
         return self._arrow
 
     def to_pandas(self, **options: Any) -> Any:
-        """Return a pandas DataFrame. The options are pyarrow's."""
+        """Convert the table to pandas.
+
+        Args:
+            **options: Passed on to `pyarrow.Table.to_pandas`.
+
+        Returns:
+            A DataFrame with the same columns.
+
+        Raises:
+            ModuleNotFoundError: pandas is not installed.
+        """
         _optional("pandas")
         return self._arrow.to_pandas(**options)
 
     def to_polars(self) -> Any:
-        """Return a polars DataFrame."""
+        """Convert the table to Polars.
+
+        Returns:
+            A DataFrame with the same columns.
+
+        Raises:
+            ModuleNotFoundError: Polars is not installed.
+        """
         return _optional("polars").DataFrame(self._arrow)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
@@ -106,7 +128,10 @@ class Naming(NamedTuple):
 
 
 class Daily(Table):
-    """One row per trading day. The first column is `date`, which pandas gets as the index."""
+    """A `Table` with one row per trading day, whose first column is `date`.
+
+    `to_pandas()` makes the dates a DatetimeIndex of midnights, in the time zone of your bars if they have one.
+    """
 
     def __init__(self, dates: Ints, columns: Mapping[str, object], zone: str | None) -> None:
         """`dates` are days since 1970, and `zone` is the time zone that the index gets."""
@@ -120,7 +145,10 @@ class Daily(Table):
 
 
 class Returns(Daily):
-    """The columns `date` and `return`."""
+    """A table of daily returns, with the columns `date` and `return` (0.01 is 1 %).
+
+    `to_pandas()` returns a Series with a DatetimeIndex, which is what quantstats takes.
+    """
 
     def to_pandas(self, **options: Any) -> Any:
         """Return a pandas Series with a DatetimeIndex, as quantstats takes it."""
@@ -128,7 +156,10 @@ class Returns(Daily):
 
 
 class Metrics(Table):
-    """One row per metric, for the book and for its benchmark. `metrics["sharpe"]` is the book's value, or None."""
+    """A `Table` with one row per performance metric, and a column each for the book and its benchmark.
+
+    `metrics["sharpe"]` is the book's value, or None if it cannot be computed. An unknown name raises KeyError.
+    """
 
     @classmethod
     def beside(cls, names: Iterable[str], **columns: Mapping[str, float | None]) -> Metrics:

@@ -209,7 +209,8 @@ def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]
         if isinstance(part, Series):
             yield from _parameter_helps(part, inner)
         elif isinstance(owner, Definition):
-            sentences = re.split(r"(?<=\.) ", " ".join((owner.function.__doc__ or "").split()))
+            description = (owner.function.__doc__ or "").partition("Args:")[0]
+            sentences = re.split(r"(?<=\.) ", " ".join(description.split()))
             said = next((each for each in sentences if f"`{name}`" in each), sentences[0] if path else "")
             yield inner, said if said and not path else f"The `{name}` of `{owner.name}`. {said}".strip()
         else:

@@ -25,27 +25,44 @@ _QUOTED = (AttributeError, ImportError, NameError, TypeError)
 
 
 class Question(NamedTuple):
-    """What `vote` is given."""
+    """What your own voter's function `vote(question)` receives: the market data and texts about one instrument.
+
+    The function returns a dict with `action` (`"BUY"`, `"SELL"` or `"HOLD"`), `confidence` (0 to 1) and `reasoning`.
+    HOLD with confidence 0 abstains. An exception or an invalid answer counts as a failure, not as a vote.
+    docs/reference/events.md lists the fields of each part of a question.
+
+    Example:
+        def vote(question):
+            action = "BUY" if question.price.rsi < 35 else "HOLD"
+            return {"action": action, "confidence": 0.7, "reasoning": f"RSI is {question.price.rsi:.0f}."}
+    """
 
     instrument: str
+    """The instrument's id, such as `BTC/USDT@binance`."""
     asked_at: int
-    """Time of the question in ns, UTC. In a replay, this is the archive's time."""
+    """Time of the question, in nanoseconds since 1970. In a backtest, this is the simulated time."""
     price: PricePart
+    """The latest price and indicators, such as `close`, `ema_fast`, `ema_slow`, `rsi` and `atr`."""
     texts: tuple[TextPart, ...]
-    """Vetted texts, newest first."""
+    """News and tweets that passed the book's filters, newest first.
+
+    Each has `text`, `source`, `sentiment` (-1 to 1) and `observed_at`.
+    """
     parts: tuple[PromptPart, ...] = ()
-    """All parts of the question, such as candles: see `schemas.events.parts`."""
+    """Everything that the book puts into the question, such as candles."""
     opinions: tuple[OpinionPart, ...] = ()
-    """In a second round, the first answers."""
+    """The answers of the first round, if this is a second round of voting."""
 
 
 class PortfolioQuestion(NamedTuple):
-    """What `vote` is given in a book whose rule is `portfolio_vote`."""
+    """What `vote(question)` receives when the voters choose portfolio weights, under the rule `portfolio_vote`."""
 
     asked_at: int
+    """Time of the question, in nanoseconds since 1970."""
     instruments: dict[str, Question]
-    """By the symbols to give weights to."""
+    """The data about each instrument that may get a weight, by symbol."""
     opinions: tuple[OpinionPart, ...] = ()
+    """The answers of the first round, if this is a second round of voting."""
 
 
 def _question_of(request: VerdictRequested) -> Question:

@@ -46,7 +46,11 @@ class Task(NamedTuple):
 
 
 class TradingEnv(Env[Observation, Any]):
-    """An action is the position that the policy wants, and the reward is the change in the book's equity."""
+    """A Gymnasium environment in which an action is the position to hold, and the reward is the change in equity.
+
+    A discrete action is 0 (short), 1 (flat) or 2 (long). A continuous action is an array of shape (1,), from -1 to 1.
+    docs/guides/machine-learning.md describes the observations.
+    """
 
     def __init__(self, task: Task) -> None:
         """Declare the spaces."""
@@ -56,7 +60,15 @@ class TradingEnv(Env[Observation, Any]):
         self._episode: Episode | None = None
 
     def reset(self, *, seed: int | None = None, options: dict[str, Any] | None = None) -> tuple[Observation, Info]:
-        """Start with the book's cash, at a random candle if episodes are shorter than the market."""
+        """Start an episode with the book's starting cash, at a random bar if `episode_steps` is set.
+
+        Args:
+            seed: Seed for the choice of the first bar.
+            options: Part of Gymnasium's interface; not used.
+
+        Returns:
+            The pair `(observation, info)`.
+        """
         super().reset(seed=seed, options=options)
         book, market, _, steps, decision_ms = self.task
         first = int(self.np_random.integers(market.steps - steps + 1))
@@ -64,7 +76,18 @@ class TradingEnv(Env[Observation, Any]):
         return episode.observe(), episode.info(episode.now)
 
     def step(self, action: object) -> Step:
-        """Act, and advance by one candle."""
+        """Trade towards a position, and advance the market by one bar.
+
+        Args:
+            action: The position to hold, as an element of `action_space`.
+
+        Returns:
+            The tuple `(observation, reward, terminated, truncated, info)`.
+
+        Raises:
+            InvalidAction: The action is outside `action_space`.
+            ResetNeeded: No episode is running.
+        """
         if self._episode is None or self._episode.is_over:
             raise ResetNeeded("no episode is running; call reset()")
         return self._episode.step(self.task.position(action))
@@ -94,10 +117,32 @@ def task_of(
     render_mode: str | None = None,
     **changes: object,
 ) -> Task:
-    """Read a book and its archive, and put a policy in the place of its rule and its voters. Raises QuorumError.
+    """Load the book and the market data of a Gymnasium environment. `gymnasium.make` passes its keywords here.
 
-    `episode_steps` is the length of episodes that start at random; by default, an episode is the whole period.
-    `decision_ms` is the time from a candle to its action. The other arguments are those of `quorum.replay`.
+    The policy's actions replace the book's strategy and voters. The book's costs and risk limits still apply.
+
+    Args:
+        book: Path of a book's YAML file, or a dict of settings. It is required.
+        continuous: Whether an action is a number from -1 to 1. The id `quorum/TradingContinuous-v0` sets this.
+        episode_steps: Length in bars of episodes that start at random. By default an episode is the whole period.
+        decision_ms: Simulated delay from a bar's close to the policy's action, in milliseconds.
+        archive: Where the market data is. Default: the book's.
+        start: Date or time at which the period begins, in UTC unless it has a time zone.
+        end: Date or time before which the period ends.
+        render_mode: Must be None, because the environment draws nothing.
+        **changes: Settings that override the book's, as in `quorum.replay`.
+
+    Returns:
+        The settings and data that all episodes share.
+
+    Raises:
+        QuorumError: The arguments, the book or the data are invalid.
+        TypeError: `render_mode` is set.
+
+    Example:
+        import quorum.gym
+
+        env = gymnasium.make("quorum/Trading-v0", book="examples/btc.yaml", episode_steps=500)
     """
     if book is None:
         raise BookError('the environment needs a book, as in gymnasium.make("quorum/Trading-v0", book="btc.yaml")')

@@ -35,42 +35,66 @@ Finding = Literal["skill", "luck", "market", "loss", "unknown"]
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """The statistics behind a verdict. Sharpe ratios are annual; all figures but the first describe the edge."""
+    """The statistics behind a test of luck against skill.
+
+    Sharpe ratios are annualized, and probabilities are from 0 to 1. All figures except `sharpe` describe the edge: the
+    daily returns that remain after the cash rate and the exposure to buy and hold are taken out.
+    """
 
     sharpe: float
+    """Sharpe ratio of the run."""
     edge_sharpe: float
+    """Sharpe ratio of the edge."""
     lucky_sharpe: float
-    """What the best of the trials is expected to reach without skill."""
+    """Sharpe ratio that the best of the trials is expected to reach without skill."""
     independent_days: float
+    """Effective number of days, allowing for autocorrelation."""
     independent_trials: float
+    """Effective number of trials, allowing for the correlation between them."""
     p_value: float
-    """How often the best of so many trials without skill looks this good."""
+    """Probability that the best of so many trials looks this good without skill."""
     probabilistic_sharpe: float
+    """Confidence that the true Sharpe ratio is above 0 (Bailey and López de Prado 2012)."""
     deflated_sharpe: float
+    """Confidence that the true Sharpe ratio is above `lucky_sharpe` (Bailey and López de Prado 2014)."""
     spa_p_value: float
+    """The p-value of the bootstrap test for superior predictive ability (Hansen 2005)."""
     overfitting_probability: float | None
-    """None if there is only one trial to choose from."""
+    """How often the best trial in sample is in the worse half out of sample. None if there is only one trial."""
     minimum_track_record_days: int | None
+    """Days of returns needed for this Sharpe ratio to be significant. None without a positive edge."""
     minimum_backtest_years: float | None
-    """Both are None without a positive edge."""
+    """Years of data needed for this Sharpe ratio to exceed what luck gives the best trial.
+
+    None without a positive edge.
+    """
 
     @property
     def chance(self) -> float:
-        """How often luck does as well, by the stricter of the two tests."""
+        """Probability that luck does as well: the larger of `p_value` and `spa_p_value`."""
         return max(self.p_value, self.spa_p_value)
 
 
 class Verdict(msgspec.Struct, frozen=True, kw_only=True):
-    """A conclusion. "luck" means that luck could explain the result, not that there is no skill."""
+    """The conclusion on whether a backtest's result is luck or skill, as `quorum.luck` returns it."""
 
     finding: Finding
+    """The conclusion in one word.
+
+    `"skill"`: luck does as well at most 5 % of the time. `"luck"`: luck could explain the result, which does not prove
+    that there is no skill. `"market"`: holding the average position would have earned as much. `"loss"`: the run lost
+    money or earned less than cash. `"unknown"`: there are too few days or trades to tell.
+    """
     sentence: str
+    """The conclusion in plain English, with its main figures."""
     days: int
+    """Number of daily returns that were tested."""
     trials: int
+    """Number of different backtests on this data that the test allows for."""
     figures: Figures | None = None
-    """None if the data are too few for statistics."""
+    """The statistics, or None if there is too little data."""
     caveats: tuple[str, ...] = ()
-    """What else to know about the judged run."""
+    """Sentences on what else could make the tested run misleading."""
 
 
 def judge(

@@ -21,7 +21,7 @@ Library = Literal["pandas", "polars", "numpy"]
 
 @dataclass(frozen=True)
 class ColumnsDefinition(Definition):
-    """A function marked with `@columns`, which describes most of these fields."""
+    """A vectorized strategy: a function marked with `@columns`, with the options that the decorator was given."""
 
     weights: bool = False
     frame: Library = "pandas"
@@ -109,19 +109,40 @@ def columns(
     files: Sequence[str] = (),
     load: Function | None = None,
 ) -> Any:
-    """Mark a function from one instrument's frame of bars to its signal, which has a row per bar.
+    """Mark a function as a vectorized strategy, which turns a data frame of bars into a signal for each row.
+
+    A backtest also calls the function on truncated data, to check that no row depends on later rows. See
+    docs/guides/columns.md.
 
     Args:
-        function: It returns positions (1 is full), `(entries, exits)`, or a frame with such columns.
-        weights: It instead takes the closes of all instruments, and returns shares of equity in the same shape.
-        series: Published series to add as columns, each as it was known at the bar's close.
-        frame: The library of the frame. "numpy" is a dict of arrays.
-        tz: Time zone of the frame's times. Without it they are in UTC, and have no zone.
-        warm_up: Number of bars that it needs. It is not called with fewer, and earlier rows do not count.
-        history: Number of bars that a live book keeps for it. Default: 5,000.
-        cuts: About how many truncations a replay tries, to find look-ahead.
-        files: A model's files, relative to the Python file.
-        load: Called once with their paths. The parameter `fitted` receives what it returns.
+        function: A function whose first argument is one instrument's frame, with a row per bar. It returns, for the
+            same rows, positions (1 is fully long, -1 fully short), a pair `(entries, exits)`, or a frame with such
+            columns.
+        weights: If true, the function takes the closes of all instruments, with the shape (bars, symbols), and returns
+            fractions of equity in the same shape.
+        series: Names of external series to add as columns, each as it was known at the bar's close.
+        frame: The library of the frame: `"pandas"`, `"polars"`, or `"numpy"` for a dict of arrays.
+        tz: Time zone of the frame's times. By default they are naive times in UTC.
+        warm_up: Number of bars that the function needs. It is not called with fewer, and its signals for earlier rows
+            are ignored.
+        history: Number of bars that are kept for the function in live trading. Default: 5,000.
+        cuts: About how many truncations a backtest tries in its check for look-ahead; at least 8.
+        files: Paths of a trained model's files, relative to the strategy's Python file.
+        load: A function such as `joblib.load`, called once with the paths of `files`. The strategy receives the result
+            in its parameter `fitted`.
+
+    Returns:
+        The marked strategy, or a decorator if `function` is left out.
+
+    Raises:
+        TypeError: The function has no parameter, `files` come without `load`, or a series has the name of a bar's
+            column.
+        ValueError: `frame` is unknown, or `warm_up`, `history` or `cuts` is too small.
+
+    Example:
+        @columns(warm_up=50)
+        def above_average(bars):
+            return (bars.close > bars.close.rolling(50).mean()).astype(float)
     """
 
     def mark(marked: Function) -> Definition:

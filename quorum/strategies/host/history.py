@@ -1,4 +1,4 @@
-"""Gives a strategy its bars up to now as arrays or data frames. A later bar is never in memory here."""
+"""Gives a strategy its past bars as arrays or data frames. Only closed bars are stored, so it cannot look ahead."""
 
 from __future__ import annotations
 
@@ -16,16 +16,21 @@ COLUMNS = "open", "high", "low", "close", "volume", "time"
 
 @dataclass(frozen=True)
 class history:  # noqa: N801 - it is written like an indicator
-    """As the default of a parameter, asks for the latest `bars` bars of each instrument, or for all of them.
+    """Asks for recent bars as arrays, when it is the default of a strategy's parameter.
 
-    A rule receives its instrument's `History`, and a portfolio the `Histories` of all:
+    A rule then receives the `History` of its instrument, and a portfolio receives the `Histories` of all instruments.
 
+    Raises:
+        ValueError: `bars` is not a whole number above 0.
+
+    Example:
         @rule
         def wanted(bar, last, past=history(200)):
             return LONG if talib.RSI(past.close)[-1] < 30 else FLAT
     """
 
     bars: int | None = None
+    """How many of the latest bars to keep for each instrument. None keeps all of them."""
 
     def __post_init__(self) -> None:
         if self.bars is not None and not (type(self.bars) is int and self.bars > 0):
@@ -37,7 +42,20 @@ def _column(name: str) -> Any:
 
 
 class History:
-    """One instrument's closed bars, oldest first. At the start there are fewer than were asked for."""
+    """The latest closed bars of one instrument, oldest first, as a rule receives them from `history(n)`.
+
+    Each column is a read-only NumPy array of float64 with one value per bar. Early in a run there may be fewer than `n`
+    bars, so check `len(past)`.
+
+    Attributes:
+        open: First prices.
+        high: Highest prices.
+        low: Lowest prices.
+        close: Last prices. `close[-1]` belongs to the bar that has just closed.
+        volume: Traded quantities, in units of the instrument.
+        time: When each bar opened, in seconds since 1970.
+        all: The `Histories` of all instruments, as in `past.all["ETH"].close`.
+    """
 
     open, high, low, close, volume, time = map(_column, COLUMNS)
 
@@ -50,13 +68,27 @@ class History:
         return self._end - self._start
 
     def column(self, name: str) -> Floats:
-        """Return float64[bars], which is read-only and never changes. `time` is a bar's start, in s since 1970."""
+        """Return one column by its name.
+
+        Args:
+            name: `"open"`, `"high"`, `"low"`, `"close"`, `"volume"` or `"time"`.
+
+        Returns:
+            A read-only float64 array of shape (bars,). Later bars do not change it, so you may keep it.
+
+        Raises:
+            ValueError: There is no such column.
+        """
         values = self._table[COLUMNS.index(name), self._start : self._end]
         values.flags.writeable = False
         return values
 
     def frame(self) -> Any:
-        """Return a pandas data frame of open, high, low, close and volume, indexed by the bars' starts in UTC."""
+        """Return the bars as a pandas DataFrame. pandas must be installed.
+
+        Returns:
+            The columns `open`, `high`, `low`, `close` and `volume`, indexed by each bar's opening time in UTC.
+        """
         pd = import_module("pandas")  # it is the strategy's dependency, not ours
         index = pd.to_datetime(self.time, unit="s", utc=True)
         return pd.DataFrame({name: self.column(name) for name in COLUMNS[:-1]}, index)
@@ -83,14 +115,22 @@ class History:
 
 
 class Histories(dict[str, History]):
-    """The histories of the instruments that have had a bar, by symbol."""
+    """A dict of each instrument's recent bars (a `History`), by symbol. An instrument appears with its first bar."""
 
     def __init__(self, bars: int | None) -> None:
         super().__init__()
         self.most = bars
 
     def frame(self, column: str = "close") -> Any:
-        """Return a pandas data frame with one column per symbol, in alphabetical order. A missing bar is NaN."""
+        """Return one column of all instruments as a pandas DataFrame. pandas must be installed.
+
+        Args:
+            column: `"open"`, `"high"`, `"low"`, `"close"` or `"volume"`.
+
+        Returns:
+            A frame of shape (bars, symbols), indexed by opening time in UTC. Symbols are in alphabetical order, and a
+            missing bar is NaN.
+        """
         pd = import_module("pandas")  # it is the strategy's dependency, not ours
         table = pd.DataFrame({name: pd.Series(each.column(column), each.time) for name, each in sorted(self.items())})
         table.index = pd.to_datetime(table.index, unit="s", utc=True)

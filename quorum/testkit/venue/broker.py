@@ -33,14 +33,16 @@ ACTIONS_HOUR = 4
 
 
 class Session(NamedTuple):
-    """The regular hours of one trading day, in ns."""
+    """The regular trading hours of one day at the simulated broker."""
 
     opens: int
+    """Time of the open, in nanoseconds since 1970."""
     closes: int
+    """Time of the close, in nanoseconds since 1970."""
 
 
 class Split(NamedTuple):
-    """`old` shares become `new` shares."""
+    """A stock split at the simulated broker: on `ex_date`, every `old` shares become `new` shares."""
 
     instrument: str
     ex_date: date
@@ -49,7 +51,7 @@ class Split(NamedTuple):
 
 
 class Dividend(NamedTuple):
-    """Dollars per share that was held at the start of `ex_date`."""
+    """A cash dividend at the simulated broker: `amount` dollars for each share held at the start of `ex_date`."""
 
     instrument: str
     ex_date: date
@@ -68,7 +70,15 @@ class Booking(NamedTuple):
 
 
 def stock(ticker: str, lot_size: Decimal = Decimal(1)) -> Market:
-    """Return the market `TICKER@alpaca`, without fees. A smaller `lot_size` makes it fractionable."""
+    """Describe a US stock for the simulated broker, with a tick of one cent and no fees.
+
+    Args:
+        ticker: The stock's symbol, such as `"SPY"`.
+        lot_size: The step of order sizes, in shares. Below 1, fractional shares can be traded.
+
+    Returns:
+        The market with the id `TICKER@alpaca`.
+    """
     return Market(
         instrument=f"{ticker}@alpaca", kind="margin", base=ticker, quote="USD", lot_size=lot_size, tick_size=CENT
     )
@@ -80,14 +90,30 @@ def in_new_york(at: int) -> datetime:
 
 
 def time_on(day: date, hour: int = 0, minute: int = 0) -> int:
-    """Return a time of day in New York, in ns."""
+    """Convert a local time in New York to a timestamp.
+
+    Args:
+        day: The local date.
+        hour: The local hour, from 0 to 23.
+        minute: The minute, from 0 to 59.
+
+    Returns:
+        Nanoseconds since 1970.
+    """
     return int(datetime(day.year, day.month, day.day, hour, minute, tzinfo=NEW_YORK).timestamp()) * NS_PER_S
 
 
 class Broker(Engine):
-    """A brokerage account in dollars. Without `sessions`, which must be in order, the market never closes.
+    """A simulated US brokerage account in dollars that follows Alpaca's rules, for testing trading code.
 
-    Positions may be worth `multiplier` times the equity: 1 allows no loan and no short sale, 2 is a margin account.
+    Args:
+        markets: The stocks that can be traded, each from `stock`.
+        balances: The starting cash, such as `{"USD": Decimal(10_000)}`.
+        clock: A function that returns the current time, in nanoseconds since 1970.
+        sessions: The trading hours of each day, in order. Without them, the market never closes.
+        multiplier: Positions may be worth this multiple of equity. 1 allows no loan and no short sale, and 2 is a
+            margin account.
+        **more: Options of the underlying matching `Engine`, such as `unique_ids`.
     """
 
     def __init__(
@@ -124,16 +150,17 @@ class Broker(Engine):
 
     @property
     def cash(self) -> Decimal:
-        """Negative while the account borrows. The engine's balance changes only by what is realized."""
+        """The cash balance in dollars. It is negative while the account borrows."""
         return self.account.balances["USD"] - sum(each.cost for each in self.account.positions.values())
 
     @property
     def equity(self) -> Decimal:
+        """Cash plus the value of all positions at the bid, in dollars."""
         return self.cash + sum(map(self.value, self.quotes))
 
     @property
     def buying_power(self) -> Decimal:
-        """What new positions may cost. Open entries use it up, and a sale frees it only when it fills."""
+        """Dollars available for new positions. Open entry orders reduce it, and a sale frees it only when it fills."""
         held = sum(abs(self.value(name)) for name in self.quotes)
         ordered = sum(self._reserve(each.placement, each.left) for each in self.resting.values())
         return max(ZERO, self.equity * self.multiplier - held - ordered)
@@ -153,6 +180,14 @@ class Broker(Engine):
     def set_price(
         self, instrument: str, bid: Decimal, ask: Decimal | None = None, depth: Decimal | None = None
     ) -> None:
+        """Set a stock's quote, and fill the orders that it reaches. A session's first quote is its opening auction.
+
+        Args:
+            instrument: The stock's id, such as `"SPY@alpaca"`.
+            bid: The bid in dollars, not adjusted for splits or dividends.
+            ask: The ask in dollars. Default: the bid.
+            depth: The most shares that can trade until the next quote. Default: no limit.
+        """
         super().set_price(instrument, bid, ask, depth)
         if not self.is_trading(instrument) and self.is_open:
             self._open_until[instrument] = self.upcoming()[0].closes

@@ -14,10 +14,19 @@ log = getLogger("quorum.codec")
 
 
 class EventCodec(codecs.Codec):
-    """Reads records as Quorum's events. Writes events, and any `faust.Record` or dict with an event's fields.
+    """The Faust codec named `quorum`, with which your own Faust agents read and write Quorum's events.
 
-    Writing an invalid event raises RefusedError. An invalid record is logged and read as None: Faust would answer an
-    exception by crashing the agent, so any writer of the topic could keep it from working.
+    Records are read as the event classes of docs/reference/events.md. You can write such an event, or any
+    `faust.Record` or dict with an event's fields.
+
+    An invalid record is logged and read as None. Faust crashes an agent whose codec raises an exception, so one bad
+    record could otherwise stop your agent.
+
+    Raises:
+        RefusedError: A value that you write is not a valid event.
+
+    Example:
+        bars = app.topic("bars", value_serializer="quorum")
     """
 
     def _loads(self, s: bytes) -> Event | None:

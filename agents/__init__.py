@@ -1,1 +1,4 @@
-"""Every trading decision, as a deterministic function of the journal. Start reading at `step.py`."""
+"""The trading core: every decision, computed deterministically from the journal (a book's ordered inputs).
+
+Start reading at `step.py`.
+"""

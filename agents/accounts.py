@@ -48,7 +48,10 @@ def book(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
 
 
 def book_corporate_action(desk: Desk, holding: Holding, action: ActionApplied) -> Decimal | None:
-    """Like `book`. A dividend is realized PnL, and shares that a split or a delisting takes are sold without a fee."""
+    """Book a split, a dividend or a delisting. If that ends a round trip, return its PnL after fees.
+
+    A dividend counts as realized PnL. Shares that are cashed out count as sold without a fee.
+    """
     if not action.held:
         return None
     realised = book_action(holding.position, action)
@@ -140,7 +143,11 @@ def _currencies(desk: Desk, holding: Holding, rate: Decimal | None) -> dict[str,
 
 
 def mark_equity(desk: Desk) -> None:
-    """Publish the book's equity, except at the first clock tick, and ask for the next multiple of `mark_every_min`."""
+    """Publish the account's equity, and schedule the next publication for the next multiple of `mark_every_min`
+    minutes.
+
+    The very first call only schedules.
+    """
     accounts, every = desk.accounts, desk.book.mark_every_min * NS_PER_MIN
     if accounts.mark_at:
         cash, values = desk.cash(), [desk.value(desk.holdings[name]) for name in desk.active]

@@ -1,4 +1,4 @@
-"""A book's settings and state in one place, and the questions that every part asks of them."""
+"""The `Desk`: all settings and state of one book (a trading account), with the queries that the trading core shares."""
 
 from __future__ import annotations
 
@@ -58,7 +58,10 @@ _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
 
 
 class Holding:
-    """Everything about one instrument. The annotated attributes are its state; the others follow from the settings."""
+    """The trading state of one instrument: its prices, position, wanted position and orders.
+
+    The annotated attributes are saved in snapshots. The others are derived from the settings.
+    """
 
     market: Market
     position: Position
@@ -136,7 +139,10 @@ class Holding:
 
 
 class Desk:
-    """A book. The annotated attributes and the holdings are its state."""
+    """The settings and the whole trading state of one book, which is one account with its strategy and limits.
+
+    The annotated attributes and the holdings are saved in snapshots.
+    """
 
     now: int
     seq: int

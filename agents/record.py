@@ -46,7 +46,10 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 
 def record(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case for each kind of input
-    """Record any input but market data and clock ticks."""
+    """Update the book's state with an input such as a fill, a vote or a command.
+
+    Market data and clock ticks go elsewhere.
+    """
     holding = desk.holdings.get(event.key)
     match event:
         # From the venue
@@ -100,7 +103,7 @@ def record(desk: Desk, event: Event) -> None:  # noqa: C901, PLR0912 - one case 
 
 
 def record_targets(desk: Desk, event: TargetsStated) -> None:
-    """Make the strategy's targets the goals. An answer that is invalid or out of date changes nothing."""
+    """Make the strategy's targets the positions to trade towards. Invalid or outdated targets change nothing."""
     if problem := authors.objection(desk, event):
         if event.targets:
             desk.refuse(f"the targets {event.id} were ignored: {problem}")
@@ -132,14 +135,16 @@ def record_votes(desk: Desk, results: Iterable[ConsensusReached | ConsensusFaile
 
 
 def record_stages(desk: Desk, changes: Iterable[ModelStageChanged]) -> None:
-    """Take a model that has lost its vote out of the votes in force, and out of the open questions."""
+    """Remove the influence of a model that may no longer vote, from both current results and undecided questions."""
     for change in changes:
         authors.void_votes(desk, change)
         record_votes(desk, tally.strike(desk, change))
 
 
 def record_booking(desk: Desk, holding: Holding | None, event: Booking) -> None:
-    """Book a fill, a payment or an adjustment once, and take it into account in the orders and the goal."""
+    """Book a fill, a payment or an adjustment unless it is a duplicate, and update the orders and the
+    wanted position.
+    """
     if accounts.is_repeated(desk, event):
         return
     problem = faults.unbookable(desk, holding, event) if holding else "the book does not trade that"
@@ -190,7 +195,7 @@ def _book_other(desk: Desk, holding: Holding, event: Booking) -> Decimal | None:
 
 
 def record_end(desk: Desk, holding: Holding, event: OrderCanceled | OrderRejected | OrderExpired) -> None:
-    """Note an order's end. Whatever its goal still calls for is placed again at the next decision."""
+    """Record that an order has ended. If its quantity is still wanted, a new order is placed at the next decision."""
     order = answers.record_end(desk, holding, event.order)
     if order is None:
         faults.report_stray_answer(desk, event, event.order)

@@ -1,1 +1,1 @@
-"""Puts constraints on trading: for losses, for faults, for operators, and by the calendar."""
+"""Circuit breakers: they restrict trading after losses, faults, unusual markets or failures of the voting models."""

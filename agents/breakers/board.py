@@ -1,4 +1,7 @@
-"""Opens and resets breakers as the table in `schemas.book.breakers` says."""
+"""Trips and resets circuit breakers, according to the table in `schemas.book.breakers`.
+
+As in an electric circuit, an open breaker is one that has tripped.
+"""
 
 from __future__ import annotations
 
@@ -18,15 +21,19 @@ from quorum.schemas.fields import as_name
 
 
 def is_open(desk: Desk, name: str, holding: Holding | None = None) -> bool:
-    """Return whether a breaker is open. One that new settings give another action may trip again."""
+    """Return whether a circuit breaker has tripped and is still in force.
+
+    If the settings have since changed its action, this returns False, so that the breaker can trip with the new action.
+    """
     constraint = (holding or desk.breakers).constraints.get(name)
     return constraint is not None and constraint.action == desk.book.breakers.action(name)
 
 
 def measure(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
-    """Note a value. If it is above the limit of a breaker that is on, that trips at the end of the moment.
+    """Compare a measured value with a circuit breaker's limit, and record a breach if it is above.
 
-    An open breaker is extended only once its time is up, so that a lasting condition causes no flood of events.
+    The breaker trips once all events with the current timestamp are processed. If it has tripped already, it is
+    extended only when its cooldown ends, so that a lasting condition does not flood the log.
     """
     limit, scope = desk.book.breakers.limit(name), holding or desk.breakers
     if limit is None or value <= limit:
@@ -39,7 +46,10 @@ def measure(desk: Desk, name: str, value: float, holding: Holding | None = None)
 
 
 def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
-    """Count an event towards a rate. The rate is that of a full window, or the first failure would be 100 %."""
+    """Add a good or bad outcome to a circuit breaker that limits the percentage of bad ones among the latest outcomes.
+
+    The percentage is always taken of the full window. Otherwise a failure at the very start would count as 100 %.
+    """
     if desk.book.breakers.limit(name):
         latest, window = desk.breakers.samples.setdefault(name, []), desk.book.breakers.rate_window
         latest.append(is_bad)
@@ -49,7 +59,7 @@ def count_rate(desk: Desk, name: str, *, is_bad: bool) -> None:
 
 
 def count_streak(desk: Desk, name: str, *, is_bad: bool) -> None:
-    """Extend or end a streak. One that reaches its limit trips, and starts again."""
+    """Count consecutive bad outcomes for a circuit breaker. At its limit, trip the breaker and restart the count."""
     if limit := desk.book.breakers.limit(name):
         streaks = desk.breakers.streaks
         streaks[name] = streaks.get(name, 0) + 1 if is_bad else 0
@@ -58,7 +68,7 @@ def count_streak(desk: Desk, name: str, *, is_bad: bool) -> None:
 
 
 def trip_breached(desk: Desk, holding: Holding | None = None) -> None:
-    """Trip the breakers of an instrument or of the book whose limits this moment has broken."""
+    """Trip every circuit breaker for which `measure` has recorded a breach, on one instrument or on the whole book."""
     breaches = (holding or desk.breakers).breaches
     for name in sorted(breaches):
         trip(desk, name, breaches.pop(name), holding)
@@ -71,7 +81,7 @@ def _until(desk: Desk, name: str) -> int:
 
 
 def trip(desk: Desk, name: str, value: float, holding: Holding | None = None) -> None:
-    """Open a breaker on an instrument or on the whole book, or extend it if it is open."""
+    """Trip a circuit breaker on one instrument or on the whole book. If it has tripped already, extend it."""
     is_new = not is_open(desk, name, holding)
     if is_new and name in (holding or desk.breakers).constraints:
         reset(desk, name, holding, "operator")
@@ -93,7 +103,10 @@ def halt(desk: Desk, key: str, problem: str) -> None:
 
 
 def block(desk: Desk, name: str, reason: str = "", until: int = NEVER) -> None:
-    """Block all entries with a breaker that has no limit. If it is open already, the longer halt counts."""
+    """Block all entries until a given time, with a circuit breaker that is tripped directly and has no threshold.
+
+    If that breaker is already in force, the later end applies.
+    """
     before = desk.breakers.constraints.get(name)
     _open(desk, name, None, max(until, before.until if before else 0), reason=as_name(reason) if reason else "")
 
@@ -111,7 +124,7 @@ def _open(
 
 
 def reset(desk: Desk, name: str, holding: Holding | None, reason: str) -> None:
-    """Close an open breaker."""
+    """Reset a tripped circuit breaker, which lifts its restriction on trading."""
     action = (holding or desk.breakers).constraints.pop(name).action
     if name == "drawdown":  # a flat book would never get back within the limit
         desk.breakers.peak = desk.breakers.equity
@@ -119,7 +132,7 @@ def reset(desk: Desk, name: str, holding: Holding | None, reason: str) -> None:
 
 
 def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
-    """Reset the breakers of an instrument or of the book whose time is up, unless they have reason to stay open."""
+    """Reset the circuit breakers whose cooldown has ended, except those whose cause persists."""
     for name, constraint in list((holding or desk.breakers).constraints.items()):
         if constraint.until > desk.now:
             if holding:
@@ -136,7 +149,10 @@ def reset_expired(desk: Desk, holding: Holding | None = None) -> None:
 
 
 def suspend(desk: Desk, holding: Holding) -> None:
-    """Keep the open breakers of an instrument that leaves the book. Until it returns, the log shows them as reset."""
+    """Remember the tripped circuit breakers of an instrument that is removed from the book, in case it is added again.
+
+    Meanwhile the log shows them as reset.
+    """
     for name, constraint in sorted(holding.constraints.items()):
         if constraint.source == "breaker":
             desk.breakers.suspended.setdefault(holding.name, {})[name] = constraint
@@ -144,7 +160,9 @@ def suspend(desk: Desk, holding: Holding) -> None:
 
 
 def reopen(desk: Desk, holding: Holding) -> None:
-    """Open the breakers with which an instrument once left the book, unless their time is up."""
+    """Restore the circuit breakers that were tripped when an instrument was removed from the book,
+    unless they expired.
+    """
     for name, constraint in desk.breakers.suspended.pop(holding.name, {}).items():
         if (until := max(constraint.until, constraint.last_breach[0])) > desk.now:
             _open(desk, name, holding, until, reason="it was open when the instrument was removed")

@@ -1,4 +1,7 @@
-"""Recognizes broken accounts, and reports that break the executor's contract. An empty string means no problem."""
+"""Detects accounts that do not balance, and impossible order reports from the executor.
+
+The checks return a description of the problem, or an empty string if there is none.
+"""
 
 from __future__ import annotations
 
@@ -46,7 +49,7 @@ def wrong_fill(holding: Holding, fill: OrderFilled, order: Order | None) -> str:
 
 
 def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
-    """Note a fill that is far from the last two prices, and from the one that its order has waited for."""
+    """Flag a fill for a later check if its price is far from the last two market prices and from its expected price."""
     market, price = holding.market, float(fill.price)
     if not _is_near(holding, price, market.price) and not any(
         _is_near(holding, price, each) for each in (market.price_before, order.expected_price()) if each
@@ -55,7 +58,10 @@ def doubt_price(holding: Holding, fill: OrderFilled, order: Order) -> None:
 
 
 def implausible_fill(holding: Holding) -> str:
-    """Judge the doubted fills once the moment's bars are known. A simulated fill comes before its bar."""
+    """Check the flagged fill prices against the newest market price. Return the problem, or an empty string.
+
+    The check is delayed because a simulated fill arrives before the bar in which it happened.
+    """
     market, doubted, holding.doubted_fills = holding.market, holding.doubted_fills, []
     low, high = sorted((market.price, market.price_before or market.price))
     wrong = [price for price in doubted if not (low <= price <= high or _is_near(holding, price, market.price))]
@@ -68,7 +74,10 @@ def _is_near(holding: Holding, price: float, recent: float) -> bool:
 
 
 def unbalanced(desk: Desk) -> str:
-    """Return a problem unless, in each currency, cash is what has been earned less the cost of the open positions."""
+    """Check that in each currency, cash equals starting cash plus net realized PnL minus the cost of open positions.
+
+    Return the problem, or an empty string if the accounts balance.
+    """
     accounts = desk.accounts
     gaps = {"": desk.book.cash + accounts.realised - accounts.fees - accounts.cash}
     for currency, balance in accounts.balances.items():
@@ -82,7 +91,9 @@ def unbalanced(desk: Desk) -> str:
 
 
 def lost_stop(holding: Holding, ended: Order) -> str:
-    """Return a problem if the venue keeps ending the only stop of an open position."""
+    """Return an error text if the venue keeps rejecting or canceling a position's only stop, and otherwise an empty
+    string.
+    """
     orders = holding.orders
     backoff, lot = orders.backoffs.get("stop"), orders.lots.get(ended.protects)
     if ended.terms.role != "stop" or not (backoff and backoff.count >= MAX_REFUSALS and lot and lot.held):
@@ -91,13 +102,13 @@ def lost_stop(holding: Holding, ended: Order) -> str:
 
 
 def report_stray_answer(desk: Desk, answer: Event, order: str) -> None:
-    """Alert that the executor has accepted or ended an order which is not working."""
+    """Raise an alert because the executor has reported on an order that is unknown or has already ended."""
     text = f"{type(answer).__name__} for order {order}, which has ended or is unknown; reconcile the executor"
     desk.alert("critical", text, answer.key, "invariant")
 
 
 def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: bool) -> None:
-    """Alert once if the venue keeps ending an exit, or rejects the move of a stop or a take-profit."""
+    """Alert once if the venue keeps rejecting or canceling an exit, or refuses to move a stop or a take-profit."""
     name, role = holding.name, ended.terms.role
     backoff = holding.orders.backoffs.get("move" if ended.protects else role)
     if not backoff or backoff.seq != desk.seq:
@@ -112,7 +123,9 @@ def report_refusal(desk: Desk, holding: Holding, ended: Order, *, is_rejection: 
 
 
 def missed_entry(desk: Desk, holding: Holding, ended: Order, reason: str, *, has_expired: bool) -> str:
-    """Return what an operator should know of a manual or a real entry that has ended with little or nothing."""
+    """Return an alert text for a manual or real-money entry order that ended unfilled or barely filled,
+    if one is due.
+    """
     is_missed, ordered = has_expired and not ended.has_filled, holding.orders.lots[ended.id].ordered
     if holding.goal.request and is_missed:
         return "the manual entry expired without a fill; request it again if you still want it"
@@ -129,7 +142,9 @@ def missed_entry(desk: Desk, holding: Holding, ended: Order, reason: str, *, has
 
 
 def record_difference(desk: Desk, event: DifferenceFound) -> None:
-    """Pass on what the executor has found at the venue, and halt the book if it says so."""
+    """Alert on a mismatch that the executor found between the book and the venue, and halt entries if it
+    asks for that.
+    """
     if event.halts:
         board.halt(desk, event.key, f"{event.text}. {event.advice.rstrip('.')}")
     else:

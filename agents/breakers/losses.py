@@ -1,7 +1,7 @@
-"""The breakers on drawdown, daily loss and loss over 24 hours.
+"""The circuit breakers on drawdown, daily loss and loss over 24 hours.
 
-Equity is judged only once a moment is complete. Before that it mixes new prices with old ones, and the loss on one
-leg of a hedge would look real.
+Equity is checked only after all prices with the same timestamp have arrived. Before that it mixes new prices with old
+ones, and the loss on one leg of a hedge would look real.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ SLOT_NS = NS_PER_DAY // SLOTS
 
 
 def follow_price(desk: Desk, holding: Holding, before: float) -> None:
-    """Move the estimate of equity with a new price. Ask for a decision if it has fallen too far."""
+    """Update the running estimate of equity for a new price, and schedule a check if it is below a loss limit."""
     state = desk.breakers
     state.equity += holding.units * (holding.market.price - before)
     if holding.index in desk.rates.converted_by or holding.entered[1] != 1.0:
@@ -32,7 +32,10 @@ def follow_price(desk: Desk, holding: Holding, before: float) -> None:
 
 
 def follow_fill(holding: Holding, fill: OrderFilled) -> None:
-    """Count what a booked fill has added at its own price until there is a newer one. Buying after a gap is no loss."""
+    """Value a newly filled quantity at its fill price until a newer market price arrives.
+
+    Otherwise a purchase after an upward gap would be valued at the old price, and look like a loss.
+    """
     market, held = holding.market, holding.held(SIGN[fill.side])
     if held and fill.occurred_at > market.priced_at and market.price > 0.0:
         share = min(float(fill.quantity / held), 1.0)
@@ -45,7 +48,10 @@ def _multiple(holding: Holding) -> float:
 
 
 def note_peak(desk: Desk, until: int) -> None:
-    """Count the equity of the moment that has just ended towards the peaks. It has lasted until the next one."""
+    """Update the high-water marks of equity, now that all prices of a timestamp are in.
+
+    That equity lasted to `until`.
+    """
     if desk.live_bar[0] and (are_bars_due(desk, desk.active) or are_fills_due(desk)):
         return
     state, peaks = desk.breakers, desk.breakers.recent_peaks
@@ -62,7 +68,7 @@ def note_peak(desk: Desk, until: int) -> None:
 
 
 def check_equity(desk: Desk) -> None:
-    """Trip the breakers whose limits equity has broken, and then begin a new day if this one has ended."""
+    """Trip the loss breakers whose limits are exceeded. Then, if the trading day has ended, restart the daily loss."""
     state = desk.breakers
     _estimate(desk)
     for name, mark, limit in _watched(desk):
@@ -77,7 +83,7 @@ def check_equity(desk: Desk) -> None:
 
 
 def start_afresh(desk: Desk) -> None:
-    """Measure losses from here on."""
+    """Reset the baselines of drawdown, daily loss and rolling loss to the current equity."""
     _estimate(desk)
     desk.breakers.peak = desk.breakers.day_start = desk.breakers.equity
     desk.breakers.recent_peaks.clear()
@@ -90,7 +96,7 @@ def set_floor(desk: Desk) -> None:
 
 
 def loss_pct_of(desk: Desk, name: str) -> float:
-    """Return what the breaker `drawdown` or `daily_loss` measures now."""
+    """Return the current drawdown or daily loss in percent, for the breaker named `drawdown` or `daily_loss`."""
     state = desk.breakers
     return max(fall_pct(state.equity, state.peak if name == "drawdown" else state.day_start), 0.0)
 
@@ -128,7 +134,10 @@ def _estimate(desk: Desk) -> None:
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Keep losses the same in percent after cash was deposited or withdrawn. Measure a new limit from here on."""
+    """Adjust the loss breakers' baselines after a change of settings.
+
+    A deposit or withdrawal leaves each loss the same in percent. A newly enabled limit starts from the current equity.
+    """
     _estimate(desk)
     state, earlier = desk.breakers, desk.breakers.equity - float(desk.book.cash - before.cash)
     factor = state.equity / earlier if earlier > 0.0 else 1.0

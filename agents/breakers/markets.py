@@ -11,7 +11,10 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 
 
 def measure_row(desk: Desk, holding: Holding, row: Row, close_before: float) -> None:
-    """Measure a market event that has been recorded. `close_before` is that of the last bar before it."""
+    """Check a bar, trade or quote against the breakers on price moves and spreads.
+
+    `close_before` is the prior close.
+    """
     kind, _, _, _, _, values, _, _ = row
     settings, market = desk.book.breakers, holding.market
     if settings.flash_move_pct and close_before and market.close != close_before:
@@ -41,18 +44,20 @@ def _move_pct(desk: Desk, holding: Holding, row: Row) -> float:
 
 
 def forget_moves(holding: Holding) -> None:
-    """Measure fast moves from the next price on."""
+    """Clear the recent highs and lows of the fast-move breaker, so that it starts again from the next price."""
     holding.highs, holding.lows = [], []
 
 
 def restate_moves(holding: Holding, factor: float) -> None:
-    """Multiply the window's prices by the factor of a split or a dividend."""
+    """Adjust the fast-move breaker's recent prices for a split or a dividend, so that it does not see a crash."""
     for peaks in holding.highs, holding.lows:
         peaks[:] = [(slot, price * factor) for slot, price in peaks]
 
 
 def measure_silence(desk: Desk, holding: Holding, limit_s: int) -> None:
-    """Measure the time without data in the present session, and ask for a clock tick when it could be too long."""
+    """Check how long an instrument has had no data in the current session, and set a timer for when that exceeds the
+    limit.
+    """
     now, too_long, calendar = desk.now, (limit_s + 1) * NS_PER_S, holding.entry_hours or holding.calendar
     is_idle = is_gone(holding) or EXPIRING in holding.constraints or NOT_CURRENT in holding.constraints
     since = now if is_idle and not holding.position.quantity else holding.market.seen_at or now

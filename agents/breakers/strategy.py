@@ -15,7 +15,7 @@ ANSWER_WITHIN_NS = 60 * NS_PER_S
 
 
 def expect_answer(desk: Desk, holding: Holding) -> None:
-    """Note that a bar of a live book has closed."""
+    """Start the timeout within which a live strategy must respond to a bar that has just closed."""
     answers = desk.answers
     _, since = answers.unanswered.get(holding.name, (0, desk.now))
     answers.bar_seq, answers.unanswered[holding.name] = desk.seq, (desk.seq, since)
@@ -25,7 +25,7 @@ def expect_answer(desk: Desk, holding: Holding) -> None:
 
 
 def note_answer(desk: Desk) -> None:
-    """End the wait of each instrument whose newest bar the strategy has answered."""
+    """Clear the timeout of each instrument for whose newest bar the strategy has now responded."""
     answers = desk.answers
     answers.unanswered = {name: each for name, each in answers.unanswered.items() if each[0] > answers.saw}
     overdue_at = min((since + ANSWER_WITHIN_NS for _, since in answers.unanswered.values()), default=NEVER)
@@ -37,16 +37,17 @@ def note_answer(desk: Desk) -> None:
 
 
 def is_awaited(desk: Desk, holding: Holding) -> bool:
-    """Return whether an instrument waits for the strategy's answer.
+    """Return whether trading in an instrument waits for the strategy's response to a bar.
 
-    Only a portfolio waits for other instruments' bars. Where those follow each other closely, one is always unanswered.
+    Only a portfolio also waits for responses to other instruments' bars. A rule must not: with many instruments, some
+    bar is nearly always unanswered.
     """
     answers = desk.answers
     return answers.overdue_at != NEVER and (holding.lead.name in answers.unanswered or desk.book.has_portfolio)
 
 
 def give_up_waiting(desk: Desk) -> None:
-    """Block entries until the strategy answers. The exits that it has asked for go on."""
+    """Alert that the strategy has timed out, and block entries until it responds. Exits that it requested continue."""
     desk.answers.overdue_at = NEVER
     text = "Until it does, nothing is opened and positions keep their stops; check the log of the strategy's process"
     desk.alert("critical", f"the strategy has not answered the last bar. {text}", kind="breaker")
@@ -54,7 +55,7 @@ def give_up_waiting(desk: Desk) -> None:
 
 
 def record_failure(desk: Desk, event: StrategyFailed) -> None:
-    """Block entries until an operator resumes the book."""
+    """Alert that the user's strategy has failed, and block entries until an operator resumes the book."""
     desk.answers.overdue_at = NEVER
     text = (
         f"{event.file}: {event.error}. Open positions keep their stops, but the rule no longer closes them;"
@@ -65,7 +66,10 @@ def record_failure(desk: Desk, event: StrategyFailed) -> None:
 
 
 def record_halt(desk: Desk, event: HaltRequested) -> None:
-    """Follow a breaker of the risk file. All its functions share one, so the longest halt counts."""
+    """Block entries because a breaker in the user's risk file asks for it or has failed.
+
+    Of several halts, the longest applies.
+    """
     if event.is_failure:
         text = "Nothing is opened until you apply a corrected file and resume the book; exits still work"
         desk.alert("critical", f"{event.reason}. {text}", kind="rule")
@@ -74,7 +78,7 @@ def record_halt(desk: Desk, event: HaltRequested) -> None:
 
 
 def catch_up(desk: Desk, backlog: BacklogFound) -> None:
-    """Follow no target, and expect none, until the book has caught up after an outage. Working orders stay."""
+    """Stop acting on the strategy's targets until the backlog from an outage is processed. Open orders stay."""
     if desk.breakers.catching_up_until <= desk.now < backlog.until:
         seconds = (backlog.until - desk.now) / NS_PER_S
         desk.alert("info", f"the book has a backlog of {seconds:,.0f} s, and opens nothing until it has caught up")

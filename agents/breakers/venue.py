@@ -9,7 +9,10 @@ from quorum.schemas.events.execution import OrderFilled
 
 
 def measure_slippage(desk: Desk, holding: Holding, order: Order, fill: OrderFilled) -> None:
-    """Compare a fill with the price that its order was expected to get. A better one trips nothing."""
+    """Check a fill's slippage from the expected price against the slippage breaker.
+
+    Price improvement never trips it.
+    """
     if desk.book.breakers.max_slippage_bps and (expected := order.expected_price()):
         worse_bps = 10_000.0 * order.terms.side * (float(fill.price) - expected) / abs(expected)
         board.measure(desk, "slippage", worse_bps, holding)

@@ -14,7 +14,7 @@ SLOTS = 60
 
 
 def remember(peaks: Peaks, slot: int, value: float) -> None:
-    """Add a value. One that is out of order counts as if it were the newest."""
+    """Add a value to a rolling maximum. A value with an older time slot than the last is put into the newest slot."""
     if peaks and peaks[-1][0] > slot:
         slot = peaks[-1][0]
     while peaks and peaks[-1][1] <= value:
@@ -24,12 +24,12 @@ def remember(peaks: Peaks, slot: int, value: float) -> None:
 
 
 def covers(peaks: Peaks, slot: int, value: float) -> bool:
-    """Return whether a slot is the newest and has at least this value, so that there is nothing to remember."""
+    """Return whether adding a value would leave a rolling maximum unchanged, because its time slot has one as high."""
     return bool(peaks) and peaks[-1][0] == slot and peaks[-1][1] >= value
 
 
 def highest(peaks: Peaks, slot: int) -> float:
-    """Return the highest value of the window that ends with a slot, and forget what lies before it."""
+    """Return the maximum of the rolling window that ends at time slot `slot`, and drop older values."""
     while peaks and peaks[0][0] < slot - SLOTS:
         del peaks[0]
     return peaks[0][1] if peaks else -inf

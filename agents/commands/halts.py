@@ -22,7 +22,7 @@ from quorum.schemas.events.control import (
 
 
 def pause(desk: Desk, command: BookPaused) -> None:
-    """Block entries."""
+    """Carry out an operator's pause: block new entries, and leave positions and their exits as they are."""
     desk.breakers.constraints["paused"] = Constraint("operator", "stop")
     desk.alert("warning", f"paused by {command.operator}: {command.reason}")
     desk.touch_all()
@@ -38,7 +38,7 @@ def kill(desk: Desk, command: KillSwitchPulled) -> None:
 
 
 def resume(desk: Desk, command: BookResumed) -> None:
-    """Lift what operators and breakers have imposed, and measure from here on."""
+    """Carry out an operator's resume: lift pauses and tripped breakers, and measure losses from the current equity."""
     for holding in None, *desk.listed:
         constraints = (holding or desk.breakers).constraints
         for name, constraint in list(constraints.items()):
@@ -78,7 +78,10 @@ def change_limits(desk: Desk, command: RulesChanged) -> None:
 
 
 def propose_limits(desk: Desk, command: RulesProposed) -> None:
-    """Alert the operators. The reason is left out, since a model may have written it, and this text has a command."""
+    """Alert the operators that new risk limits were proposed.
+
+    The proposer's reason is left out: a model may have written it, and the alert contains a command to run.
+    """
     if not desk.book.risk.manual_trades:
         desk.refuse("the book accepts no proposals; set `risk.manual_trades: true`")
         return

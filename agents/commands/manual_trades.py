@@ -1,8 +1,8 @@
-"""Makes an operator's request the goal of an instrument, and keeps the strategy from undoing it.
+"""Carries out an operator's manual trade, and keeps the strategy from undoing it.
 
-A request is judged as a whole, so a reversal that is denied or has to wait closes nothing. The goal is the operator's
-until its orders have ended and its position is closed. The side that the strategy would enter then waits for a new
-signal. See docs/guides/control.md.
+A request is approved or denied as a whole, so a reversal that is denied or has to wait closes nothing. The operator
+controls the instrument until the trade's orders have ended and its position is closed. After that, the strategy needs a
+new signal before it enters. See docs/guides/control.md.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ LIMIT_RESTS_S = 3_600
 
 
 def request(desk: Desk, event: TradeRequested) -> None:
-    """Follow a request, or say why not."""
+    """Start the manual trade that an operator has requested, or report why it is refused."""
     holding = desk.holdings.get(event.instrument)
     if (objection := _forbidden(desk, event) or _objection(desk, holding, event)) or holding is None:
         desk.refuse(f"nothing was traded for {event.operator}: {objection}")
@@ -185,7 +185,7 @@ def _ask(desk: Desk, holding: Holding, event: TradeRequested, leg: SizedLeg, qua
 
 
 def answer(desk: Desk, event: TradeConfirmed | TradeDeclined) -> None:
-    """Follow a person's answer about a manual trade, or about an entry of the strategy."""
+    """Apply a person's confirmation or refusal of a trade that was waiting for approval."""
     asked = ((each, permit) for each in desk.listed for permit in permits.awaiting_person(each))
     holding, permit = next((x for x in asked if x[1].id == event.confirmation and not x[1].is_answered), (None, None))
     if not (holding and permit):
@@ -247,7 +247,7 @@ def _strategy_side(desk: Desk, holding: Holding) -> int:
 
 
 def end_if_done(desk: Desk, holding: Holding) -> None:
-    """Hand an instrument back once its manual trade has neither a position nor an order."""
+    """Return control of an instrument to the strategy once its manual trade has neither a position nor an order."""
     if holding.position.quantity or holding.orders.working or holding.goal.entries:
         return
     signal, holding.goal = holding.signal, Goal()

@@ -1,4 +1,4 @@
-"""Lifts the lock after a stop or a manual trade, and takes a position out of the book without a trade."""
+"""Two operator commands: allow re-entry after a stop or a manual trade, and write a position off without trading."""
 
 from __future__ import annotations
 
@@ -12,7 +12,9 @@ from quorum.schemas.events.execution import ReleaseRequested
 
 
 def is_locked(desk: Desk, holding: Holding) -> bool:
-    """Return whether a side has ended, and the book waits for a new signal before it enters that again."""
+    """Return whether re-entry is blocked until a new signal, because the last trade was stopped out or
+    otherwise ended.
+    """
     signal, trading = holding.signal, holding.trading
     if trading.goal.request or trading.reach(1) or trading.reach(-1):
         return False
@@ -21,7 +23,7 @@ def is_locked(desk: Desk, holding: Holding) -> bool:
 
 
 def unlock(desk: Desk, event: UnlockRequested) -> None:
-    """Let the strategy act on its present signal. A rule does so with its next bar."""
+    """Let the strategy re-enter without a new signal, at an operator's request. A rule then acts at its next bar."""
     lead = desk.holdings[event.instrument].lead if event.instrument in desk.holdings else None
     if (objection := _objection(desk, lead, event)) or lead is None:
         desk.refuse(f"nothing was unlocked for {event.operator}: {objection}")
@@ -53,12 +55,12 @@ def _objection(desk: Desk, holding: Holding | None, event: UnlockRequested) -> s
 
 
 def not_traded(desk: Desk, instrument: str) -> str:
-    """Return the objection to a command about an instrument outside the book."""
+    """Return the error message for a command that names an instrument which the book does not trade."""
     return f"the book does not trade {instrument}; it trades {', '.join(desk.holdings)}"
 
 
 def write_off(desk: Desk, event: WriteOffRequested) -> None:
-    """Ask the executor to let go of a position. The book holds it until the executor has booked that."""
+    """Ask the executor to remove a position from the accounts without trading. It stays until the executor confirms."""
     key, holding = event.instrument, desk.holdings.get(event.instrument)
     if holding is None:
         desk.refuse(not_traded(desk, key))

@@ -24,35 +24,41 @@ Splits = Collection[tuple[str, int, float]]
 
 
 def in_new_shares(quantity: Decimal, split: ActionApplied) -> Decimal:
-    """Return what a quantity has become, with fractions."""
+    """Convert a quantity to post-split shares, keeping fractions."""
     return divide(multiply(quantity, split.new_shares), split.old_shares)
 
 
 def per_new_share(price: Decimal, split: ActionApplied) -> Decimal:
-    """Return what a price or a distance has become, without rounding it to a tick."""
+    """Convert a price or a price distance to post-split terms, without rounding."""
     return divide(multiply(price, split.old_shares), split.new_shares)
 
 
 def new_level(price: Decimal | None, split: ActionApplied) -> Decimal | None:
-    """Return what a limit, a trigger or a distance has become, at the nearest tick."""
+    """Convert an order's price or price distance to post-split terms, rounded to the nearest tick."""
     return price and plain(to_tick(per_new_share(price, split), split.tick_size))
 
 
 def new_lots(quantity: Decimal, split: ActionApplied, *, opens: bool = False) -> Decimal:
-    """Return a quantity in whole lots: rounded down if it may open a position, else up, so that stops cover it all."""
+    """Convert a quantity to whole lots after a split.
+
+    Entries round down; exits round up, so that they cover the position.
+    """
     shares = in_new_shares(quantity, split)
     whole = floor_to_step(shares, split.lot_size)
     return plain(whole if opens or whole == shares else add(whole, split.lot_size))
 
 
 def new_progress(quantity: Decimal, filled: Decimal, split: ActionApplied, *, opens: bool) -> tuple[Decimal, Decimal]:
-    """Return an order's quantity and its filled part in new shares. An entry may have nothing left."""
+    """Convert an order's total and filled quantity to post-split shares.
+
+    Rounding may leave an entry nothing to fill.
+    """
     done = new_lots(filled, split)
     return add(done, new_lots(max(subtract(quantity, filled), ZERO), split, opens=opens)), done
 
 
 def restated(order: OrderRequested, filled: Decimal, split: ActionApplied) -> tuple[OrderRequested, Decimal]:
-    """Return an order and its filled part in new shares."""
+    """Return an order and its filled quantity, with prices and sizes adjusted for a split."""
     quantity, filled = new_progress(order.quantity, filled, split, opens=not order.reduce_only)
     levels = {x: new_level(getattr(order, x), split) for x in ("limit_price", "trigger_price", "trigger_distance")}
     trails = tuple(
@@ -73,7 +79,7 @@ def with_levels(vote: ConsensusReached, factor: float) -> ConsensusReached:
 
 
 def book_action(position: Position, action: ActionApplied) -> Decimal:
-    """Change a position as the book has changed its own. Return the PnL that this realizes."""
+    """Apply a split, a dividend or a delisting to a position, and return the realized PnL."""
     shares = in_new_shares(action.held, action)
     position.quantity = add(subtract(position.quantity, action.held), shares)
     if shares == action.quantity:
@@ -82,14 +88,14 @@ def book_action(position: Position, action: ActionApplied) -> Decimal:
 
 
 def splits_among(events: Iterable[object]) -> list[tuple[str, int, float]]:
-    """Return the `Splits` among any events."""
+    """Return the instrument, time and ratio of each stock split among some events."""
     return [(e.key, e.occurred_at, e.per_share) for e in events if type(e) is ActionTaken and e.action == "split"]
 
 
 def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = False) -> Frame:
-    """Return a frame whose prices and sizes are per share from before all the splits, or else from after them.
+    """Return market data with the jumps of splits removed, in pre-split shares or, if asked, in the latest shares.
 
-    The first needs no knowledge of later splits, so whatever was computed from earlier rows stays valid.
+    Pre-split shares need no knowledge of later splits, so whatever was computed from earlier rows stays valid.
     """
     if not splits:
         return frame
@@ -101,7 +107,7 @@ def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = Fal
 
 
 def per_shares(frame: Frame, shares: Floats) -> Frame:
-    """Return a frame whose unit is so many shares, by row."""
+    """Return market data with each row's prices multiplied, and its sizes divided, by that row's factor in `shares`."""
     values = frame.values.copy()
     for kind, (prices, sizes) in _COLUMNS.items():
         rows = np.flatnonzero((frame.kind == kind) & (shares != 1.0))

@@ -20,7 +20,9 @@ TOO_OLD = f"the request is over {MAX_DELAY_S} s off the book's time; check the s
 
 
 def is_old(command: Command) -> bool:
-    """Return whether a command was journaled too long after it was given, or before."""
+    """Return whether a command's own timestamp is too far from the time at which it was recorded, in
+    either direction.
+    """
     return abs(command.observed_at - command.occurred_at) > MAX_DELAY_S * NS_PER_S
 
 

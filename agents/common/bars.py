@@ -14,9 +14,9 @@ BAR_POLL_NS = NS_PER_S
 
 
 def grace_ns(bar_s: int) -> int:
-    """Return for how long a bar and a timer count as simultaneous: a tenth of a bar in whole seconds, at most 60.
+    """Return how long to wait for a live bar after its end, in ns: a tenth of its length, and at most 60 seconds.
 
-    In a replay, a bar precedes the clock tick of its end. Live, it arrives a little after it.
+    In a backtest, a bar comes before any timer at its end time. Waiting gives live trading the same order.
     """
     return min(bar_s // 10, LATE_BAR_S) * NS_PER_S
 

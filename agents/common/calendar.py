@@ -147,7 +147,7 @@ WALL_CLOCK = Clock()
 
 
 def calendar_of(hours: TradingHours) -> Calendar:
-    """Return the calendar of these hours. Equal hours share one."""
+    """Return the trading calendar for some opening hours. Equal hours get the same cached object."""
     return _shared_calendar(msgspec.json.encode(hours))
 
 
@@ -169,7 +169,10 @@ def entry_hours(book: Book) -> tuple[Calendar | None, ...]:
 
 
 def clocks(book: Book) -> dict[str, Clock]:
-    """Return each instrument's clock, by id. A week or a month includes its closes, so such bars keep wall time."""
+    """Return the clock that measures trading time for each instrument, by id.
+
+    Weekly and monthly bars span the hours in which the market is closed, so books with such bars use ordinary time.
+    """
     paired = zip(book.instruments, calendars(book), strict=True)
     return {each.id: _clock(calendar, book.features.bar_s) for each, calendar in paired}
 

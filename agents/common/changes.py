@@ -216,7 +216,7 @@ def limits_with(limits: RiskSettings, changes: Mapping[str, float]) -> RiskSetti
 
 
 def permitted(limits: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:
-    """Return the changes that loosen no limit further than the book allows."""
+    """Filter an operator's changes to risk limits, keeping those that stay within what the book's settings allow."""
     return {
         name: value
         for name, value in changes.items()
@@ -225,7 +225,10 @@ def permitted(limits: RiskSettings, changes: Mapping[str, float]) -> dict[str, f
 
 
 def surviving(before: RiskSettings, after: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:
-    """Return the changes that outlast new settings: those to a limit that stays, or is tightened less far."""
+    """Return which of an operator's overrides of risk limits stay in force when the book gets new settings.
+
+    An override stays if the settings leave its limit unchanged, or tighten it less than the override does.
+    """
 
     def survives(name: str, value: float) -> bool:
         sign = -1 if is_lower_bound(name) else 1

@@ -54,7 +54,7 @@ def index_of(instruments: tuple[str, ...]) -> dict[str, int]:
 
 
 def joined_depth(parts: Sequence[tuple[Depths | None, int]]) -> Depths | None:
-    """Return the depth of consecutive parts, each given with its number of rows."""
+    """Concatenate the order-book depth of consecutive batches of market events, each given with its number of rows."""
     if all(depth is None for depth, _ in parts):
         return None
     return np.concatenate([np.full(rows, b"", object) if depth is None else depth for depth, rows in parts])
@@ -72,7 +72,7 @@ class Columns(NamedTuple):
 
 
 class Published(NamedTuple):
-    """The `SeriesPublished` of one name as columns, in the order in which they became known."""
+    """All values of one external series, such as a funding rate, as arrays in the order in which they became known."""
 
     observed_at: Ints
     occurred_at: Ints

@@ -1,4 +1,4 @@
-"""Checks the stop and the take-profit of a verdict. Each is checked on its own, so none spoils the others."""
+"""Checks the stop and take-profit prices that each model suggests, so that one bad answer cannot distort the vote."""
 
 from __future__ import annotations
 

@@ -75,7 +75,7 @@ def cushion(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Dec
 
 
 def price_after(holding: Holding, used: Decimal) -> Decimal:
-    """Return the price at which a position has used up so much of its cushion. It may be negative."""
+    """Return the price at which a position has lost a given amount of its spare margin. The result may be negative."""
     unit = holding._replace(price=ONE, rate=holding.rate or ONE)
     above, below = subtract(unit.value, unit.maintenance), add(unit.value, unit.maintenance)
     first, second = (below, above) if holding.price < ZERO else (above, below)  # maintenance grows again beyond zero

@@ -49,7 +49,7 @@ def exact(value: float) -> Decimal:
 
 
 def all_exact(values: list[float]) -> list[Decimal]:
-    """Return `exact` of each value, at a third of the cost."""
+    """Convert floats to the decimals that they print as. This is three times as fast as calling `exact` on each."""
     return _parse_all(encode(values))
 
 

@@ -27,7 +27,7 @@ then the period's first date."""
 
 
 class Periods(NamedTuple):
-    """The periods of one length, for all instruments of a book."""
+    """The boundaries of all days, weeks or months, according to the trading calendar of each instrument of a book."""
 
     sessions: Ints
     """int64[rows, 7]: the sessions of each calendar in turn."""
@@ -53,7 +53,10 @@ def bar_periods(book: Book) -> Periods:
 
 
 def period_of_bars(bar_s: int) -> int:
-    """Return the length of the periods that bars fall into. A file's months state 31 days, and its quarters 92."""
+    """Return the standard period length for a stated bar length.
+
+    Files give monthly bars as 31 days, and quarterly as 92.
+    """
     return bar_s - bar_s % MONTH_S if bar_s > MONTH_S and bar_s % MONTH_S < 2 * DAY_S else bar_s
 
 
@@ -88,9 +91,11 @@ def start_of(at: Any, length_s: int) -> Any:  # noqa: ANN401
 
 
 def period_of(sessions: Ints, at: int, part_s: int, length_s: int) -> tuple[int, int]:
-    """Return the start and the end of the period in which a part lies, or zeros if it lies in no session.
+    """Return the start and end of the day, week or month that contains a tick or a bar; zeros if it is outside all
+    sessions.
 
-    The part begins at `at` and lasts `part_s`. One of a day or more is placed by its date, and the end is a date too.
+    The tick or bar begins at `at` and lasts `part_s` seconds. A daily or longer bar is placed by its date, and the
+    returned end is then a date too.
     """
     if len(sessions) == 0:
         start = start_of(at, length_s)
@@ -103,7 +108,9 @@ def period_of(sessions: Ints, at: int, part_s: int, length_s: int) -> tuple[int,
 
 
 def date_of(sessions: Ints, at: int, length_s: int) -> int:
-    """Return the date of a bar of a whole period, which a feed may have timed by its local midnight or its close."""
+    """Return the trading date of a daily or longer bar, whether its feed stamped it with local midnight or with the
+    close.
+    """
     if len(sessions) == 0 or at % DAY_S == 0 or length_s > WEEK_S:
         return at
     return int(sessions[_first_after(sessions, BY_TIME + 2, at + length_s) - 1, START])

@@ -65,5 +65,5 @@ def sign(value: Decimal | float) -> int:
 
 
 def without_increase(held: float, wanted: float) -> float:
-    """Return how near to a wanted weight a position comes by reductions alone."""
+    """Return the weight nearest to `wanted` that can be reached by only reducing the position: between 0 and `held`."""
     return sorted((0.0, held, wanted))[1]

@@ -74,10 +74,10 @@ class Rates:
 
 
 def is_bought_outright(instrument: Instrument, book: Book) -> bool:
-    """Return whether a book exchanges cash to buy a foreign instrument.
+    """Return whether buying an instrument in a foreign currency first converts cash into that currency.
 
-    Nobody pays the price of a contract, or of a position that swaps finance. A currency pair is itself an exchange:
-    whoever bought USD/JPY with dollars would hold nothing but dollars.
+    That is not so for derivatives and swap-financed positions, whose full price is never paid. Nor is it so for a
+    currency pair, where converting first would cancel the very exposure that is wanted.
     """
     base, _ = pair_of(instrument.id)
     is_pair = base in NATIONAL or base == money_of(book.currency)
@@ -93,7 +93,7 @@ def unrealised_pnl(held: PositionChanged, multiplier: Decimal, price: Decimal, r
 
 
 def currency_gain(held: PositionChanged, multiplier: Decimal, rate: Decimal) -> Decimal:
-    """Return what a rate has added to the cash that was exchanged for an open position."""
+    """Return the gain on an open foreign position's cost that is due to the exchange rate moving since the entry."""
     if held.entry_rate is None:
         return ZERO
     return converted(multiply(multiply(held.quantity, multiplier), held.average_price), subtract(rate, held.entry_rate))

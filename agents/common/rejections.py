@@ -136,7 +136,7 @@ RECONSIDERED: dict[Reason, When] = {
 
 
 def proposed_again(reason: str) -> When:
-    """Return when a trade that was rejected for this reason is proposed again: later, if another version gave it."""
+    """Return when a trade that was rejected for this reason is tried again. An unknown reason gives `When.LATER`."""
     return RECONSIDERED.get(cast("Reason", reason), When.LATER)
 
 

@@ -1,4 +1,4 @@
-"""Sums outcomes by week, model, instrument, timeframe and regime."""
+"""Sums up how the models' predictions turned out, by week, model, instrument, timeframe and market regime."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def profit_factor(gains: float, losses: float) -> float | None:
 
 
 class Tally(msgspec.Struct):
-    """Sums over the outcomes of one cell."""
+    """Running totals of prediction results for one combination of week, model, instrument, timeframe and regime."""
 
     since: int
     predictions: int = 0
@@ -45,7 +45,7 @@ class Tally(msgspec.Struct):
 
 
 class Scorecards(msgspec.Struct):
-    """Tallies that have not been published."""
+    """The totals of the models' prediction results that have not yet been published as events."""
 
     tallies: dict[Cell, Tally] = {}
     due: int = NEVER

@@ -32,7 +32,10 @@ class SeenFills(msgspec.Struct):
 
 
 class SeenEntries(msgspec.Struct):
-    """Recent journal entries by identity, in two generations. It is cheaper to drop many at once."""
+    """The ids of recent inputs, for detecting duplicates.
+
+    They are kept in two batches, and the older is dropped whole.
+    """
 
     newer: dict[str, None] = {}
     older: dict[str, None] = {}

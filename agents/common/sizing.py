@@ -23,5 +23,8 @@ def fill_timeout_s(limits: RiskSettings, bar_s: int) -> int:
 
 
 def before_close(expires_at: int, closes_at: int) -> int:
-    """Return an entry's expiry, but at most the last instant before its venue closes. 0 means that it never closes."""
+    """Return an entry order's expiry time, moved to just before the market's close if it would be later.
+
+    A closing time of 0 means that the market never closes.
+    """
     return min(expires_at, closes_at - 1) if closes_at else expires_at

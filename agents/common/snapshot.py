@@ -57,7 +57,7 @@ class Reindex:
 
 
 class Timed(msgspec.Struct, kw_only=True):
-    """A state that waits for the clock."""
+    """A piece of state with a timer: it has a time at which it next needs to be processed."""
 
     due: int = NEVER
     """Time of the next clock tick that it needs, in ns."""

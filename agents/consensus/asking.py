@@ -14,7 +14,10 @@ from quorum.schemas.events.verdicts import QuestionAsked
 
 
 def ask(desk: Desk, draft: QuestionAsked) -> None:
-    """Put a question to the models that it names, else to the screening model, else to every voter."""
+    """Send a question to the models that it names.
+
+    If it names none, ask the cheap screening model first, or else all.
+    """
     if draft.models:
         _send(desk, draft)
     elif screen := desk.book.analysts.screen:
@@ -26,7 +29,9 @@ def ask(desk: Desk, draft: QuestionAsked) -> None:
 
 
 def ask_panel(desk: Desk, draft: QuestionAsked) -> None:
-    """Put a question to every voter but the screen, and mark those whose answers will not be counted."""
+    """Send a question to all models except the screening model, and mark those whose answers are measured but do not
+    vote.
+    """
     _, asked, shadows = panel_of(desk, draft.question)
     draft = replace(draft, models=asked, shadows=tuple([name for name in asked if name in shadows]))
     if desk.book.consensus.second_round:

@@ -13,13 +13,13 @@ from quorum.schemas.voter_inputs import INPUTS
 
 
 def briefed(book: Book, draft: QuestionAsked) -> QuestionAsked:
-    """Return a question with a brief for each of its models that does not get it as it is."""
+    """Return a question with a brief added for each model that has its own role or sees only some of the inputs."""
     briefs = tuple([brief for model in draft.models if (brief := _brief(book, model, draft.prompt))])
     return replace(draft, briefs=briefs)
 
 
 def prompt_of(book: Book, model: str, prompt: Sequence[PromptPart]) -> tuple[PromptPart, ...]:
-    """Return what a model gets of a prompt."""
+    """Return the version of a prompt that one model sees, after its role and its choice of inputs are applied."""
     brief = _brief(book, model, prompt)
     return brief.applied_to(prompt) if brief else tuple(prompt)
 

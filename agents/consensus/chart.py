@@ -1,4 +1,4 @@
-"""Keeps the candles and the published numbers that questions show."""
+"""Stores the recent candles and external data, such as funding rates, that the models' prompts show."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ RETURN_BARS = (1, 5, 20)
 
 
 class Chart:
-    """What a book's prompt needs. Raises BookError if the prompt does not fit the book."""
+    """Which candles and external series must be stored for a book's prompt.
+
+    Raises BookError if the book cannot supply them.
+    """
 
     def __init__(self, desk: Desk) -> None:
         self.slots, self.sources = frozenset(slot.name for slot in desk.book.slots), tuple(sources_of(desk.book))
@@ -44,7 +47,9 @@ class Chart:
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Keep the candles that are still shown, unless the book's bars have another length now."""
+    """Drop the stored candles that prompts no longer need after a change of settings; all, if the bar
+    length changed.
+    """
     kept = desk.derived(Chart).kept if before.features.bar_s == desk.bar_s else {}
     desk.voting.candles = {
         name: {length: candles for length, candles in own.items() if length in kept}
@@ -59,7 +64,7 @@ def candles_of(desk: Desk, holding: Holding, length_s: int) -> Candles:
 
 
 def add_bar(desk: Desk, holding: Holding, bar: Candle) -> None:
-    """Add a closed bar, unless a feed repeats what history has brought."""
+    """Add a closed bar to the candles that prompts show, unless the warm-up history already contained it."""
     for length_s, count in desk.derived(Chart).kept.items():
         candles = candles_of(desk, holding, length_s)
         if length_s != desk.bar_s:
@@ -73,7 +78,7 @@ def add_bar(desk: Desk, holding: Holding, bar: Candle) -> None:
 
 
 def learn(desk: Desk, holding: Holding, past: Sequence[Candle]) -> None:
-    """Build an instrument's candles again from past bars and its own later ones, unless some lie in between."""
+    """Rebuild the candles for prompts from warm-up history plus the bars seen since, unless that could leave a gap."""
     if not (past and (kept := desk.derived(Chart).kept)):
         return
     own = [bar for bar in candles_of(desk, holding, desk.bar_s).closed if bar.start > past[-1].start]
@@ -99,7 +104,7 @@ def restate(desk: Desk, action: ActionApplied) -> None:
 
 
 def publish(desk: Desk, reading: Reading) -> None:
-    """Keep a number for as long as questions may show it."""
+    """Store a value of an external series if prompts show that series, and drop the values that they no longer need."""
     chart = desk.derived(Chart)
     is_shown = reading.name in chart.series or reading.name in chart.figures
     if is_shown and (reading.key == MARKET or reading.key in desk.holdings):
@@ -108,13 +113,15 @@ def publish(desk: Desk, reading: Reading) -> None:
 
 
 def record_number(desk: Desk, event: SeriesPublished | FundingSettled) -> None:
-    """Remember a number, if questions show its series."""
+    """Store the value from a funding or series event, if the models' prompts show that series."""
     value, about = event.rate if isinstance(event, FundingSettled) else event.reading, event.occurred_at
     publish(desk, Reading(key=event.key, name=event.name, about=about, observed_at=event.observed_at, value=value))
 
 
 def latest(desk: Desk, holding: Holding, name: str) -> list[Reading]:
-    """Return an instrument's latest numbers of a series, oldest first. Live they are events, else `desk.series`."""
+    """Return an instrument's latest values of an external series, oldest first, from live events or from
+    the archive.
+    """
     known, key = desk.voting.readings, holding.name
     if name in QUOTED and (quote := holding.market.quote):
         return [Reading(key=key, name=name, about=quote[3], observed_at=quote[4], value=of_quote(name, quote))]

@@ -94,12 +94,12 @@ def _vetted(passage: Passage) -> Passage | None:
 
 
 def is_injection(text: str) -> bool:
-    """Return whether a text would be withheld if it were news."""
+    """Return whether a text looks like a prompt injection, by the same test that is applied to news."""
     return screen(text).score >= FLAGGED_FROM
 
 
 def release_overdue(desk: Desk) -> None:
-    """Ask the questions whose passages are late."""
+    """Send questions to the models without document passages if their document search has timed out."""
     for question in [key for key, each in desk.voting.documents.open.items() if each.until <= desk.now]:
         _alert(desk, "the search was too slow; check the gateway, or raise analysts.deadline_s")
         _release(desk, question)

@@ -13,7 +13,7 @@ from quorum.agents.state.voting import Predictions
 
 
 def follow_row(predictions: Predictions, row: Row, last: float) -> None:
-    """Widen the ranges by a market event whose price is `last`."""
+    """Update the highest and lowest price since each open prediction with a market event whose last price is `last`."""
     kind, _, _, at, _, values, _, _ = row
     began, (first, high, low) = (at - int(values[5]), values[:3]) if kind == BAR else (at, [last] * 3)
     newest = predictions.open[-1]
@@ -33,7 +33,9 @@ def follow_row(predictions: Predictions, row: Row, last: float) -> None:
 
 
 def settle(predictions: Predictions) -> None:
-    """Merge the shared high and low into each prediction."""
+    """Copy the running high and low, which all open predictions share for speed, into each prediction,
+    and reset them.
+    """
     if predictions.high > -inf:
         for each in predictions.open:
             each.high, each.low = max(each.high, predictions.high), min(each.low, predictions.low)
@@ -41,7 +43,7 @@ def settle(predictions: Predictions) -> None:
 
 
 def restate(predictions: Predictions, factor: float) -> None:
-    """Multiply their prices by the factor of a split or a dividend."""
+    """Adjust the start, high and low prices of open predictions for a split or a dividend."""
     settle(predictions)
     for each in predictions.open:
         each.price, each.high, each.low = each.price * factor, each.high * factor, each.low * factor

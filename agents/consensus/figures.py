@@ -1,4 +1,4 @@
-"""The series that the slot `fundamentals` shows, if the archive or a feed has them."""
+"""Lists the company figures that the placeholder `fundamentals` puts into a prompt, if the data has them."""
 
 from __future__ import annotations
 
@@ -40,10 +40,14 @@ SHORTEST_YEAR_NS, LONGEST_YEAR_NS = 358 * NS_PER_DAY, 372 * NS_PER_DAY
 
 
 def reach_ns(name: str) -> int:
-    """Return how far before its latest number a series is needed: a year if it is compared with that, else 0."""
+    """Return how much history of a company figure a prompt needs, in ns: a year if it shows yearly growth, and
+    otherwise 0.
+    """
     return LONGEST_YEAR_NS if name in FIGURES and FIGURES[name][1] in ("quarter", "year") else 0
 
 
 def year_before(readings: Sequence[Reading]) -> float | None:
-    """Return the value a year before the last of the readings within `reach_ns`, if there is one."""
+    """Return a company figure's value a year before its latest reading, or None if the readings do not go back that
+    far.
+    """
     return readings[0].value if readings[-1].about - readings[0].about >= SHORTEST_YEAR_NS else None

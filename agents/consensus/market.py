@@ -21,7 +21,10 @@ def _benchmarks(desk: Desk) -> dict[str, str]:
 
 
 def returns_of(desk: Desk, holding: Holding, price: PricePart) -> ReturnsPart | None:
-    """Return the comparison; None if the book has no market with current prices, or the instrument is that market."""
+    """Return an instrument's recent returns beside those of its benchmark, for a prompt.
+
+    Return None if there is no benchmark with current prices, or if the instrument is the benchmark.
+    """
     market = desk.book.analysts.market or desk.derived(_benchmarks).get(holding.instrument.calendar, "")
     if market == holding.name or not (own := _returns(desk, holding)):
         return None

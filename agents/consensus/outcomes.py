@@ -1,11 +1,10 @@
-"""Measures predictions: every BUY and SELL, of a model or of the vote as a whole, against the later price.
+"""Scores every BUY and SELL, of a single model or of the combined vote, against the later price. HOLD is not scored.
 
-A prediction is measured at the first boundary of the asking interval from the end of its horizon on, when the book
-needs a clock tick anyway. A horizon counts from the whole minute, or the seconds that an answer takes would lengthen it
-by an interval. HOLD predicts nothing.
+A prediction is scored at the first multiple of the question interval after its horizon ends. The horizon counts from
+the whole minute, so that the seconds that an answer takes do not add another interval.
 
-It starts at the last price only if that is fresh. Otherwise the voter may have read how the price has moved since, so
-it starts at the first price that an order could get: the next open, or the close of a bar that has begun.
+The starting price is the last price if that is fresh. Otherwise the model may have read in the news how the price has
+moved since, so the start is the first price that an order could get: the next open, or the current bar's close.
 """
 
 from __future__ import annotations
@@ -31,7 +30,10 @@ MAX_HORIZON_NS = 7 * NS_PER_DAY
 
 
 def predict(desk: Desk, event: VerdictGiven | ConsensusReached) -> None:
-    """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a vote."""
+    """Record a BUY or SELL for later scoring, even if it came too late to vote.
+
+    Its horizon defaults to a vote's lifetime.
+    """
     state, holding, now = desk.voting.outcomes, desk.holdings.get(event.instrument), desk.now
     if event.action == "HOLD" or event.question.startswith(ANALYSIS) or not holding or holding.market.price <= 0.0:
         return

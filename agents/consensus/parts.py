@@ -1,4 +1,4 @@
-"""Builds what a question shows about one instrument, and remembers what only these parts need."""
+"""Builds the sections of a prompt about one instrument, and stores the past votes that those sections show."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _SIDES = {1: "long", -1: "short", 0: "flat"}
 
 
 def parts_of(desk: Desk, holding: Holding) -> tuple[PricePart, *tuple[PromptPart, ...]]:
-    """Return an instrument's parts: its price first, and its stories last."""
+    """Return the sections of a prompt about one instrument, with the price first and the news last."""
     stories, left_out = stories_of(desk, holding)
     price = replace(_price(desk, holding), texts_left_out=left_out)
     others = [*_for_slots(desk, holding, price), *stories]
@@ -210,7 +210,10 @@ def _account(desk: Desk, holding: Holding, price: PricePart) -> AccountPart:
 
 
 def remember_vote(desk: Desk, event: VerdictGiven) -> None:
-    """Remember a BUY or a SELL. Its reasoning is not kept: an injection in it would reach every later question."""
+    """Store a BUY or SELL vote to show in later prompts.
+
+    Its reasoning is dropped, since it could carry a prompt injection.
+    """
     if "votes" not in desk.derived(Chart).slots:
         return
     is_known = event.model in desk.book.asked and event.instrument in desk.holdings
@@ -231,6 +234,6 @@ def remember_vote(desk: Desk, event: VerdictGiven) -> None:
 
 
 def remember_outcome(desk: Desk, event: OutcomeMeasured) -> None:
-    """Add its outcome to a remembered vote."""
+    """Record how the price moved after a past vote, so that later prompts can show it."""
     if votes := desk.voting.questions.votes.get(f"{event.model} {event.instrument}"):
         votes[:] = [replace(x, return_pct=event.return_pct) if x.cites == event.prediction else x for x in votes]

@@ -84,11 +84,10 @@ def _instruction(desk: Desk) -> InstructionPart:
 
 
 def ask_on_schedule(desk: Desk) -> None:
-    """Ask about the instruments of each market whose time has come, unless their prices have stopped.
+    """Send the scheduled questions that are due to the models, except about instruments whose prices have stopped.
 
-    A live bar arrives just after its end, and one of ticks closes with the next tick. Its question waits for it,
-    unless it could then not be answered before the next. Nothing is asked while the book catches up: answers cost
-    money, and no position may be opened on them.
+    A question waits for a live bar that is about to arrive, unless it could then not be answered before the next
+    question. Nothing is asked while a backlog is processed: answers cost money, and could open no position.
     """
     state, now, markets = desk.voting.questions, desk.now, desk.derived(_markets)
     if state.due == NEVER:
@@ -139,7 +138,7 @@ def _has_fresh_price(desk: Desk, holding: Holding) -> bool:
 
 
 def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
-    """Ask at once about the instruments that a text concerns."""
+    """Ask the models at once about the instruments that a news item or a tweet concerns."""
     settings, asked_at, now = desk.book.analysts, desk.voting.questions.news_asked_at, desk.now
     if not (settings.models and settings.on_news) or now < desk.breakers.catching_up_until:
         return
@@ -153,7 +152,10 @@ def ask_on_news(desk: Desk, vetted: NewsVetted) -> None:
 
 
 def ask_on_request(desk: Desk, event: AnalysisRequested) -> None:
-    """Ask the voters without a vote. The book's own questions stay as they would have been."""
+    """Ask the models for an analysis on request.
+
+    Their answers cause no trade, and do not affect the scheduled questions.
+    """
     holding, models = desk.holdings.get(event.instrument), desk.book.analysts.models
     if not (models and holding and _is_voted_on(desk, holding)):
         desk.refuse(f"no model is asked about {event.instrument}: it is not traded, or has no price")

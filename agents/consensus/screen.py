@@ -32,7 +32,11 @@ def adapt(desk: Desk, before: Book) -> None:
 
 
 def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> None:
-    """End the question if there is nothing to do. Ask the others if there may be, or if this one failed or is late."""
+    """Handle the screening model's answer: end the question if it sees nothing to do, and otherwise ask the other
+    models.
+
+    The other models are also asked if the screening model failed or answered late.
+    """
     settings = desk.book.analysts
     if event.model != settings.screen or event.question not in desk.voting.screen.asked:
         return

@@ -26,13 +26,13 @@ from quorum.schemas.fields import MAX_PARTS
 
 
 def expect(desk: Desk, asked: QuestionAsked) -> None:
-    """Keep a question until its first round ends."""
+    """Store a question during its first round of voting, in case the models disagree and must be asked again."""
     state = desk.voting.first_rounds
     state.asked[asked.question], state.due = asked, min(state.due, asked.deadline_at)
 
 
 def begin_if_answered(desk: Desk, question_id: str) -> Sequence[Result]:
-    """End a question's first round if every voter has answered."""
+    """End the first round of voting on a question once every model has answered, and start a second if it is needed."""
     question = desk.voting.consensus.open.get(question_id)
     is_over = question and question.round == "first" and all(question.votes.values())
     return _begin(desk, question_id) if is_over else ()

@@ -1,7 +1,7 @@
-"""What a prompt's candles, indicators and series stand for in a book.
+"""Resolves a prompt template's placeholders (slots) for candles, indicators and external series.
 
-An indicator is computed from the latest candles at each question. It therefore needs no state of its own, follows
-splits, and can be computed on masked candles, although nobody knows which of its numbers are prices.
+An indicator is computed anew from the latest candles for each question. It therefore needs no state, follows splits,
+and also works on candles whose prices were disguised.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _LONGER_S, _LONGER_BY = (60, 3_600, 14_400, DAY_S, WEEK_S), 5
 
 
 class Source(NamedTuple):
-    """Where a slot's part comes from: candles, an indicator on them, or a published series."""
+    """The data behind one placeholder of a prompt: candles, an indicator on them, or an external series."""
 
     slot: str
     instrument: int | None
@@ -41,7 +41,7 @@ class Source(NamedTuple):
 
 
 def sources_of(book: Book) -> Iterator[Source]:
-    """Yield the sources of a book's questions. Raises BookError if its prompt does not fit it."""
+    """Yield the data source of each placeholder in a book's prompt. Raises BookError if the book cannot supply one."""
     for slot in book.slots:
         if slot.name == CANDLES or slot.is_expression:
             try:

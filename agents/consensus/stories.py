@@ -1,4 +1,4 @@
-"""Chooses the stories that a question shows. Every text since the last question is in one of them, or is counted."""
+"""Groups news and tweets into stories, and chooses those that a prompt shows. New texts that do not fit are counted."""
 
 from __future__ import annotations
 

@@ -61,7 +61,7 @@ def _screen_votes(desk: Desk) -> bool:
 
 
 def expect_votes(desk: Desk, event: QuestionAsked) -> None:
-    """Open a question. One to the screening model is not opened yet."""
+    """Start collecting votes on a question, unless it has so far been sent only to the screening model."""
     if desk.book.analysts.screen not in event.models:
         _open_question(desk, event).votes |= {model: None for model in event.models if model not in event.shadows}
     elif _screen_votes(desk):
@@ -92,7 +92,7 @@ def _open_question(desk: Desk, event: QuestionAsked) -> OpenQuestion:
 
 
 def strike(desk: Desk, event: ModelStageChanged) -> Sequence[Result]:
-    """Strike a model that has lost its vote from the open questions. The others decide them."""
+    """Remove a model that may no longer vote from all undecided questions, so that the remaining models decide them."""
     if event.stage in VOTING:
         return ()
     model = event.model

@@ -27,7 +27,7 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 
 
 def pass_time(desk: Desk) -> Sequence[Result]:
-    """Ask the questions that are due, and measure the predictions. Return the votes that their deadline has ended."""
+    """Run the timers of voting: ask scheduled questions, score old predictions, and return the votes that timed out."""
     documents.release_overdue(desk)
     if desk.book.analysts.models:
         questions.ask_on_schedule(desk)
@@ -39,7 +39,10 @@ def pass_time(desk: Desk) -> Sequence[Result]:
 
 
 def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[Result]:
-    """Count a model's answer, and return the votes that it ends. A model is measured by its first answers alone."""
+    """Count a model's answer, and return the votes that it decides.
+
+    Only first-round answers count towards its accuracy.
+    """
     if isinstance(event, VerdictGiven) and not event.is_second_round:
         rounds.record_verdict(desk, event)
         outcomes.predict(desk, event)
@@ -50,7 +53,9 @@ def record_answer(desk: Desk, event: VerdictGiven | VerdictFailed) -> Sequence[R
 
 
 def follow_row(desk: Desk, holding: Holding, row: Row, closed: Sequence[Candle]) -> None:
-    """Note a market event, and the bars that it has closed."""
+    """Update the voting state, such as open predictions and prompt candles, with a market event and the
+    bars it closed.
+    """
     if predictions := desk.voting.outcomes.of.get(holding.name):
         excursions.follow_row(predictions, row, holding.market.price)
     for bar in closed:
@@ -76,7 +81,7 @@ def restate(desk: Desk, action: ActionApplied) -> None:
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Drop what new settings have made void."""
+    """Discard the open questions and other voting state that a change of the book's settings has invalidated."""
     if not desk.has_voters:
         desk.voting = Voting()
     for module in questions, documents, screen, tally, chart:

@@ -18,14 +18,20 @@ _ALL = 1.0 + 1e-12
 
 
 def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float]:
-    """Return an answer without leverage, forbidden shorts, zeros, and instruments that are no keys of `shortable`."""
+    """Return a model's proposed weights without leverage, forbidden shorts, zero weights and unknown instruments.
+
+    `shortable` says for each known instrument whether it may be shorted.
+    """
     kept = {key: x for key, x in sorted(weights.items()) if key in shortable and (x > 0.0 or (x and shortable[key]))}
     gross = max(_gross(kept), 1.0)
     return {key: weight / gross for key, weight in kept.items()}
 
 
 def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str, float]:
-    """Return the new weight of each key of `present`. `agree` must be over half of the answers, and at most all."""
+    """Return new portfolio weights, each moved from `present` only as far as at least `agree` models want to move it.
+
+    `agree` must be more than half of the number of answers, and at most that number.
+    """
     wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
     most = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
     reduced = {key: without_increase(now, wanted[key]) for key, now in present.items()}

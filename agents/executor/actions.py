@@ -26,9 +26,10 @@ CLEAR_JUMP = Decimal("1.15")
 
 
 def awaits_split(state: State, inst: InstrumentState, placed: Placed, seen: Sighting) -> bool:
-    """Return whether a stop has traded in the shares of a split that the executor has yet to follow.
+    """Return whether to delay booking a stop's fill, because it looks like post-split shares and no split is known yet.
 
-    After a downtime, the feed may still be catching up. So an old trade far from its trigger waits a minute for one.
+    After a downtime the data feed may be behind, so an old fill far from its trigger waits a minute for news of a
+    split.
     """
     trade, trigger = seen.trade, placed.placement.trigger_price
     is_stop = inst.has_shares and placed.order.role == "stop" and placed.placement.id in inst.live
@@ -54,13 +55,15 @@ def _is_at_rest(state: State, inst: InstrumentState) -> bool:
 
 
 def tasks(inst: InstrumentState) -> list[Task]:
-    """Return the cancels and the quote that an action waits for."""
+    """Return the venue calls needed before a split or a delisting is applied: cancel open orders, and read a quote."""
     quote = Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
     return [*(Task(Rank.CANCEL, placed) for placed in inst.live.values()), quote]
 
 
 def settle(state: State, inst: InstrumentState) -> None:
-    """Follow the oldest action, once nothing can trade on the old terms and the venue shows the new ones."""
+    """Apply the oldest pending split or delisting, once no old order can fill and the venue quotes
+    post-split prices.
+    """
     action, last = next(iter(inst.actions.values()))
     is_split = action.action == "split"
     if inst.releases:  # an operator's write-off is the way out, so it waits for no quote

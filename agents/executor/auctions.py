@@ -1,7 +1,7 @@
-"""Decides which orders go into the venue's opening or closing auction, and when one leaves it again.
+"""Decides which orders are sent to the venue's opening or closing auction, and when they are canceled.
 
-From the cut-off until the auction, such an order cannot be canceled. So an order goes in only if nothing else is likely
-to need its place. Any other waits for its `place_from`, as at a venue without auctions.
+Between the venue's cut-off time and the auction, such an order cannot be canceled. So it is sent there only if it is
+unlikely to block another order. Otherwise it waits until its `place_from` time and goes out as an ordinary order.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ def is_due(state: State, inst: InstrumentState, order: Order) -> bool:
 
 
 def may_join(state: State, inst: InstrumentState, order: Order) -> bool:
-    """Return whether an order is to be sent to its auction now. Once the venue has judged it, it has had its try."""
+    """Return whether to send an order to its opening or closing auction now. Each order gets only one attempt."""
     request, left_ns = order.request, _cutoff(order) - state.now
     has_auctions = inst.market.has_auctions and state.account.uses_auctions
     if left_ns < 2 * SEND_WITHIN_NS or not has_auctions or state.is_stopping:
@@ -57,19 +57,22 @@ def _is_in_the_way(inst: InstrumentState, order: Order) -> bool:
 
 
 def is_binding(state: State, placed: Placed) -> bool:
-    """Return whether a placement can no longer be taken out of its auction."""
+    """Return whether an auction order can no longer be canceled, because the venue's cut-off time has passed."""
     return placed.is_in_auction and _cutoff(placed.order) <= state.now < placed.order.request.auction_at
 
 
 def cancels(state: State, inst: InstrumentState) -> Iterator[Task]:
-    """Yield the cancels of auction orders that are in the way, or overdue."""
+    """Yield cancels for auction orders that block another order, or are still open well after their auction."""
     for placed in (each for each in inst.live.values() if each.is_in_auction):
         if state.now >= placed.order.request.auction_at + OVERDUE_NS or _is_in_the_way(inst, placed.order):
             yield Task(Rank.CANCEL, placed)
 
 
 def settle(state: State, inst: InstrumentState) -> None:
-    """End the orders that have missed the close, which a broker would queue overnight. Report cancels that are late."""
+    """Expire unsent on-close orders once the close has passed, since a broker would queue them overnight.
+
+    Also report auction orders whose cancel came after the cut-off time.
+    """
     for order in [each for each in inst.orders.values() if each.request.auction]:
         request, placements = order.request, inst.placed(order)
         if request.auction == "close" and state.now >= request.auction_at and not placements:
@@ -82,7 +85,7 @@ def settle(state: State, inst: InstrumentState) -> None:
 
 
 def report_refusal(state: State, order: Order, reason: str) -> None:
-    """Alert that an order will trade at the market instead."""
+    """Alert that the venue has refused an auction order, which will be sent as an ordinary order instead."""
     text = f"the venue has refused an {order.role} at the {order.request.auction}: {reason}"
     advice = "It is sent as an ordinary order at that time. If the account has no auctions, set its `auctions: false`."
     report(state, Difference("market", order.request.instrument, text, advice, halts=False))

@@ -25,12 +25,16 @@ def available(state: State, side: Side) -> Decimal:
 
 
 def must_be_read(state: State, side: Side, cost: Decimal) -> bool:
-    """Return whether the figure is too old to size an entry of this cost by."""
+    """Return whether to fetch the broker's buying power again before an entry, because it is both tight and out of
+    date.
+    """
     return available(state, side) < AMPLE * cost and state.now - state.buying_power_at >= POLL_NS
 
 
 def will_grow(state: State) -> bool:
-    """Return whether an order is about to free some: a sale, or a purchase that is reserved at its limit."""
+    """Return whether buying power is about to rise, because an exit is due or an order in flight will release its
+    reserve.
+    """
     return any(
         any(order.is_market_exit and order.request.place_from <= state.now for order in inst.orders.values())
         or any(placed.is_immediate for placed in inst.live.values())

@@ -68,12 +68,15 @@ URGENT_PAUSE_S = 0.5
 def restore(
     book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market], history: Iterable[Event]
 ) -> State:
-    """Build the state from a book's `orders` and `fills`. `listed` lacks the delisted instruments."""
+    """Rebuild the executor's state after a restart, from the logged orders and fills.
+
+    `listed` has the venue's markets.
+    """
     return resumed(replayed(blank(book, account, instruments, listed), history, {}))
 
 
 def blank(book: str, account: Account, instruments: Iterable[Instrument], listed: Iterable[Market]) -> State:
-    """Return the state before any event."""
+    """Return the executor's initial state, with no orders or positions."""
     known = {market.instrument: market for market in listed}
     states = {
         each.id: InstrumentState(
@@ -85,7 +88,10 @@ def blank(book: str, account: Account, instruments: Iterable[Instrument], listed
 
 
 def replayed(state: State, history: Iterable[Event], applied: dict[tuple[type[Event], str], None]) -> State:
-    """Apply the next records of `orders` and `fills` in place. Skip those that are in `applied`, and add the others."""
+    """Update the executor's state in place with logged orders and fills, and return it.
+
+    `applied` tracks the events seen so far, so that duplicates are skipped.
+    """
     with localcontext(CONTEXT):
         for event in history:
             if (type(event), event.id) in applied:
@@ -99,7 +105,9 @@ def replayed(state: State, history: Iterable[Event], applied: dict[tuple[type[Ev
 
 
 def resumed(state: State) -> State:
-    """Prepare a replayed state, in place, for all that an earlier executor may have done beyond its log."""
+    """Mark a state that was rebuilt from the log, so that the venue is checked for orders sent but not logged before a
+    crash.
+    """
     for inst in state.instruments.values():
         inst.inherited = {*inst.lots, *(order.lot for order in inst.orders.values() if order.placements)}
         for placed in inst.live.values():
@@ -109,7 +117,10 @@ def resumed(state: State) -> State:
 
 
 def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Command]]:
-    """Apply one input. The state is updated in place, like an agent's. Only a tick leads to a command."""
+    """Advance the executor by one input, and return its state, the events to log and the calls to make to the venue.
+
+    The state is changed in place. Only a clock tick produces a call.
+    """
     commands: list[m.Command] = []
     with localcontext(CONTEXT):
         if isinstance(given, m.Tick):
@@ -131,7 +142,9 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
 
 
 def unsafe_to_leave(state: State) -> list[str]:
-    """Return the instruments in which a stop is lacking, or could come to be lacking while no executor runs."""
+    """Return the instruments that make a shutdown unsafe: a stop is missing, or an open entry could fill
+    without one.
+    """
     listed = ((key, inst) for key, inst in state.instruments.items() if inst.is_listed)
     return [key for key, inst in listed if entries.exposed(inst) or protection.lacks_stop(inst)]
 

@@ -1,7 +1,7 @@
-"""Decides whether, when and in what size an entry is sent. Only entries are subject to the account's limits.
+"""Decides whether, when and in what size an entry order is sent. Only entries are subject to the account's limits.
 
-A stop entry is held here, and sent like any other entry while a quote is at or beyond its trigger. At a venue it would
-trade whatever the limits, the price and the side of the position were by then.
+A stop entry is held by the executor, and sent when a quote reaches its trigger. If it rested at the venue, it would
+fill without a fresh check of the limits, the price and the position.
 """
 
 from __future__ import annotations
@@ -92,12 +92,17 @@ def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
 
 
 def exposed(inst: InstrumentState) -> list[Placed]:
-    """Return the entries at the venue whose fills need a stop. One that is attached covers no partial fill."""
+    """Return the open entry orders that would need a stop placed if they filled.
+
+    This includes entries with an attached stop, because that does not protect a partial fill.
+    """
     return [placed for placed in inst.live.values() if placed.order.role == "entry" and _stops(inst, placed.order)]
 
 
 def in_the_way(inst: InstrumentState) -> list[Placed]:
-    """Return the entries that must leave a one-sided market before it takes a stop, or an exit that is due."""
+    """Return the entry orders to cancel before a stop or an exit, at a venue that forbids open buys and
+    sells at once.
+    """
     if not inst.market.is_one_sided:
         return []
     due = [each.order for each in covers(inst) if each.order.role == "stop" or each.order.is_triggered]
@@ -107,7 +112,9 @@ def in_the_way(inst: InstrumentState) -> list[Placed]:
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
-    """Yield the quote that stop entries wait for, and the next step for the oldest entry that is due."""
+    """Yield the next venue calls for entries: a quote if stop entries are waiting, and a step for the
+    oldest due entry.
+    """
     unsent = (o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o))
     waiting = [order for order in unsent if auctions.is_due(state, inst, order)]
     if any(order.request.is_stop_entry for order in waiting):
@@ -118,7 +125,9 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
 
 
 def lookups(state: State) -> Iterator[Task]:
-    """Yield lookups of the resting entries, which take turns, so that a fill gets its stop before the next poll."""
+    """Yield status requests for resting entry orders in turn, so that a fill gets its stop sooner than by regular
+    polling.
+    """
     watched = (inst for inst in state.instruments.values() if inst.market.lookup_s and inst.is_reachable)
     resting = [(inst, p) for inst in watched for p in inst.live.values() if p.order.role == "entry" and p.is_steady]
     for inst, placed in resting:

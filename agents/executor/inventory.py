@@ -15,7 +15,11 @@ def terms_of(order: OrderReport) -> str:
 
 
 def take(state: State) -> Inventory:
-    """Return what the reconciliation that has just ended has seen. If in doubt, it may be the book's."""
+    """List the positions and open orders that the last reconciliation saw at the venue, as the book's or someone
+    else's.
+
+    Anything of doubtful ownership counts as the book's.
+    """
     books: list[str] = []
     others: list[str] = []
     in_doubt = {each.instrument for each in state.differences if each.kind == "position"}
@@ -30,9 +34,10 @@ def take(state: State) -> Inventory:
 
 
 def due_at(state: State) -> int:
-    """Return when a recent kill calls for a reconciliation. Closing goes first, since both share a rate limit.
+    """Return when to check the venue next, to confirm that a recent kill switch has left the account flat.
 
-    A clean one is repeated too: it counts only if it began after the kill by the operator's clock, which may be ahead.
+    The check waits until closing is done, since both share a rate limit. Even a clean check is repeated: it counts only
+    if it began after the kill by the operator's clock, which may be ahead.
     """
     is_closing = (inst.position or inst.live for inst in state.instruments.values())
     if state.now > state.killed_at + RECONCILE_NS or any(is_closing):

@@ -65,7 +65,7 @@ _REDUCING: dict[OrderType, OrderRole] = {"market": "exit", "limit": "exit", "sto
 
 
 def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0, **fields: Any) -> None:  # noqa: ANN401
-    """Emit an event and apply it. `at` is the venue's time, if it gave one."""
+    """Queue an event for the log, and apply it to the executor's state. `at` is the venue's time, if it gave one."""
     now = state.now
     event = kind(id=event_id, key=key, book=state.book, occurred_at=min(at or now, now), observed_at=now, **fields)
     state.outbox.append(event)
@@ -73,7 +73,7 @@ def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0,
 
 
 def start(state: State, draft: Draft, name: str, send_by: int, partner: str = "") -> None:
-    """Record a placement under the client order id `name`."""
+    """Log that an order is about to be sent to the venue, under the client order id `name`."""
     request = draft.order.request
     write(
         state,
@@ -95,7 +95,7 @@ def start(state: State, draft: Draft, name: str, send_by: int, partner: str = ""
 
 
 def accept(state: State, order: Order, venue_order: str = "") -> None:
-    """Emit `OrderAccepted`, unless the order has been answered."""
+    """Emit `OrderAccepted`, unless the order was accepted before or has ended."""
     if not (order.is_accepted or order.is_ended):
         name, key = order.request.id, order.request.instrument
         write(state, OrderAccepted, f"{name}/accepted", key, cause=name, order=name, venue_order=venue_order)
@@ -112,7 +112,7 @@ def end(state: State, order: Order, kind: type[OrderCanceled | OrderRejected | O
 def signal(
     state: State, placed: Placed, what: Signal, venue_order: str = "", reason: str = "", **terms: object
 ) -> None:
-    """Move a placement through the table of transitions. Record a new status, or a new id at the venue."""
+    """Advance the status of an order at the venue by its state machine, and log any new status or venue order id."""
     status, name = TRANSITIONS.get((placed.status, what), placed.status), placed.placement.id
     if venue_order in placed.venue_orders:
         venue_order = ""
@@ -134,7 +134,7 @@ def signal(
 
 
 def report(state: State, found: Difference) -> None:
-    """Emit a difference, for the desk to raise an alert."""
+    """Log a mismatch between the book and the venue, which then becomes an alert."""
     name, text = derived_id(f"{found.instrument}/{found.text}", state.book, state.now), as_name(found.text)
     write(
         state,
@@ -152,7 +152,7 @@ def report(state: State, found: Difference) -> None:
 
 
 def take(state: State, request: Request) -> None:
-    """Apply a record of `orders`."""
+    """Add an order request or a cancel request from the topic `orders` to the executor's state."""
     inst = state.instruments.get(request.instrument)
     if isinstance(request, CancelRequested):
         if inst and request.order in inst.orders:
@@ -189,7 +189,7 @@ def _take_order(state: State, inst: InstrumentState | None, request: OrderReques
 
 
 def apply(state: State, event: Event) -> None:
-    """Apply a record of `fills`."""
+    """Update the executor's state with one of its own events, such as a fill or a change of an order's status."""
     inst = state.instruments.get(event.key)
     if inst is None:
         state.strays.pop(getattr(event, "order", ""), None)

@@ -1,6 +1,6 @@
-"""Follows the venue's trading filters as they change, and lets go of a position that an operator has written off.
+"""Tracks changes of the venue's lot sizes, ticks and trading status, and removes positions that an operator writes off.
 
-Trouble with one instrument stays with it: the book is not halted, and the other instruments trade on.
+A problem with one instrument does not halt the book: the other instruments keep trading.
 """
 
 from __future__ import annotations
@@ -26,7 +26,9 @@ WRITE_OFF = "If it is gone for good, run `quorum control write-off`."
 
 
 def delisted(instrument: Instrument) -> Market:
-    """Return the market of an instrument that the venue does not list, with what its history needs to be booked."""
+    """Return a stand-in market for an instrument that the venue no longer lists, so that its past trades
+    can be booked.
+    """
     return Market(
         instrument=instrument.id,
         kind=instrument.kind,
@@ -40,7 +42,10 @@ def delisted(instrument: Instrument) -> Market:
 
 
 def task(state: State) -> Task:
-    """Return the next read of the markets: at once after a refusal, every minute while stuck, otherwise rarely."""
+    """Schedule the next fetch of the venue's lot sizes, ticks and trading status.
+
+    It is due at once after a rejected order, every minute while a position or an order is stuck, and otherwise rarely.
+    """
     if state.markets_at <= state.now:
         return Task(Rank.RECHECK, ReadMarkets())
     closed = (inst for inst in state.instruments.values() if inst.market.status != "trading" or inst.failing_since)
@@ -49,7 +54,7 @@ def task(state: State) -> Task:
 
 
 def on_markets(state: State, listed: Sequence[Market]) -> None:
-    """Take the venue's trading filters. What failed under the old ones is tried again at once."""
+    """Store the venue's current lot sizes, ticks and minimums. If they changed, retry the rejected orders at once."""
     known = {market.instrument: market for market in listed}
     for key, inst in state.instruments.items():
         old, new = inst.market, known.get(key) or replace(inst.market, status="delisted")
@@ -68,7 +73,10 @@ def on_markets(state: State, listed: Sequence[Market]) -> None:
 
 
 def on_unreadable(state: State, instrument: str, answer: str) -> None:
-    """Rule out entries after an answer that the adapter does not understand. One about the account concerns all."""
+    """Block entries for a while after a venue response that cannot be parsed.
+
+    Only the response's instrument is blocked, or all instruments if the response was about the account.
+    """
     for key, inst in state.instruments.items():
         if instrument in ("", key):
             if inst.unreadable_until <= state.now:
@@ -78,7 +86,9 @@ def on_unreadable(state: State, instrument: str, answer: str) -> None:
 
 
 def trouble(state: State, inst: InstrumentState) -> Iterator[Difference]:
-    """Yield what keeps an instrument from trading."""
+    """Yield a report for each problem that keeps an instrument from trading, such as a halt or a delisting at the
+    venue.
+    """
     key, status = inst.market.instrument, inst.market.status
     if status != "trading":
         advice = f"Its stops and exits wait, and the other instruments trade on. {WRITE_OFF}"
@@ -99,7 +109,10 @@ def _is_silent(state: State, inst: InstrumentState) -> bool:
 
 
 def release(state: State, inst: InstrumentState) -> None:
-    """Write the position off, once its orders have left the venue and their trades are booked, or cannot be."""
+    """Remove a position from the accounts without trading, as an operator has asked.
+
+    This waits until its orders are canceled and their fills are booked, unless the venue makes that impossible.
+    """
     request = next(iter(inst.releases.values()))
     unknown = (
         each for each in state.lasting if each.instrument == request.instrument and each.kind in ("order", "trades")

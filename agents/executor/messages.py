@@ -91,7 +91,7 @@ def instrument_of(command: Command) -> str:
 
 
 class Tick(Struct, frozen=True):
-    """The time, in ns. The driver is ready for the next command."""
+    """An input that tells the executor the time, in ns, and that its next call to the venue can be made."""
 
     now: int
     pushed: tuple[str, ...] = ()
@@ -99,19 +99,23 @@ class Tick(Struct, frozen=True):
 
 
 class Pause(Struct, frozen=True):
-    """An operator paused the book at this time, whether or not the desk has heard of it."""
+    """Tells the executor directly when an operator paused the book, so that it obeys even if the trading
+    core is down.
+    """
 
     at: int
 
 
 class Kill(Struct, frozen=True):
-    """An operator pulled the kill switch at this time, whether or not the desk has heard of it."""
+    """Tells the executor directly when the kill switch was pulled, so that it obeys even if the trading
+    core is down.
+    """
 
     at: int
 
 
 class Failure(Struct, frozen=True):
-    """The outcome of a command is unknown."""
+    """The result of a venue call that failed, as by a timeout. The venue may or may not have carried it out."""
 
     unreadable: str = ""
     """The venue's answer, if the adapter did not understand it."""
@@ -121,7 +125,7 @@ class Failure(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True):
-    """The end of the last command. `result` is what the port returned, or a Failure."""
+    """The result of the executor's last call to the venue: what the adapter returned, or a `Failure`."""
 
     now: int
     command: Command
@@ -134,7 +138,7 @@ Input = Request | Halt | Tick | Answer
 
 
 def original_of(copy: RequestCopied) -> Request | None:
-    """Return the request in a copy, or None if no executor can have written that."""
+    """Decode the order request inside a `RequestCopied` event. Return None if it is invalid or its ids do not match."""
     try:
         request = decode(copy.request)
     except RefusedError:

@@ -1,13 +1,14 @@
-"""Derives which stops, targets and exits should be at the venue, and the next safe step towards that.
+"""Works out which stops, take-profits and exits should be at the venue, and the next safe step towards that.
 
-The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
-confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
-the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
-moves or is attached, for an order that may be lost, and when the venue keeps failing to cancel the stop or to take the
-exit. Where orders lock the balance or the position, that does the same for an order that may be lost.
+The closing orders that could fill must not add up to more than the position. So an order counts until the venue
+confirms its end, and an exit waits until enough stops are canceled. For the same reason, a limit exit rests at the
+venue only if the position has no stop. Otherwise the executor holds it, and sends an immediate-or-cancel order whenever
+the price is at the limit.
 
-So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
-immediate-or-cancel order whenever the price is at its limit.
+The venue's reduce-only flag is not enough: it prevents a reversal, but could close a position that the account's owner
+has just opened. The executor relies on the flag only for a stop that is moved or attached, for an order that may be
+lost, and when the venue keeps failing to cancel the stop or to accept the exit. At venues where an order locks its
+balance or position, that lock likewise guards against an order that may be lost.
 """
 
 from __future__ import annotations
@@ -69,7 +70,10 @@ class Cover(NamedTuple):
 
 
 def covers(inst: InstrumentState) -> list[Cover]:
-    """Return the stops and targets that have something to close. Of two for one entry, the later counts."""
+    """Return each stop and take-profit that protects an open quantity.
+
+    If an entry has two of a kind, the newer is used.
+    """
     latest = {(o.lot, o.role): o for o in inst.orders.values() if o.role in PROTECTIVE and o.is_wanted}
     found: list[Cover] = []
     for order in latest.values():
@@ -93,9 +97,10 @@ def _held_limits(state: State, inst: InstrumentState) -> list[Order]:
 
 
 def keep_stops(inst: InstrumentState) -> None:
-    """Hold back the cancel of a stop while its entry's position is open and has no other stop.
+    """Refuse to cancel the only stop of a position that is still open, unless the strategy removed that stop on
+    purpose.
 
-    Unless the rule has removed the stop, the desk has booked the position as closed, so it has believed a false fill.
+    Such a cancel means that the trading core wrongly believes the position closed, for example after a false fill.
     """
     stops = [order for order in inst.orders.values() if order.role == "stop"]
     for stop in stops:
@@ -108,10 +113,11 @@ def keep_stops(inst: InstrumentState) -> None:
 
 
 def obey_halts(state: State, inst: InstrumentState) -> None:
-    """Withdraw the entries from before a pause or a kill. If no desk follows the kill up, trigger their stops too.
+    """Cancel the entry orders that were requested before a pause or a kill switch.
 
-    A position without a stop or a target stays open, since no approved order could close it. Once all is
-    closed, the stops and targets end too: a desk whose journal was restored may not know them.
+    If the trading core sends no exits after a kill, close the positions by triggering their stops. A position without a
+    stop or a take-profit stays open, since no approved order could close it. Once all is closed, cancel the remaining
+    stops and take-profits, which a core that was restored from a backup may not know.
     """
     halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))
     for order in inst.orders.values():
@@ -132,7 +138,11 @@ def obey_halts(state: State, inst: InstrumentState) -> None:
 
 
 def settle(state: State, inst: InstrumentState) -> None:
-    """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
+    """Update the status of an instrument's closing orders, without calling the venue.
+
+    This accepts stops and take-profits, triggers those whose price was passed without the venue acting, writes off
+    remainders too small to trade, and ends finished exits.
+    """
     _report_blocker(state, inst)
     _reject_moves(state, inst)
     active = covers(inst)
@@ -150,7 +160,7 @@ def settle(state: State, inst: InstrumentState) -> None:
 
 
 def blocked_by(order: OrderReport) -> str:
-    """Return the words that name an instrument's `blocker`."""
+    """Return the message that an order which the account's owner placed is blocking the book's stops and exits."""
     return f"your open order {order.venue_order} ({order.side} {plain(order.quantity)}) blocks new stops and exits"
 
 
@@ -300,13 +310,15 @@ def _tradable(inst: InstrumentState, quantity: Decimal, price: Decimal | None = 
 
 
 def rests(inst: InstrumentState, cover: Cover) -> bool:
-    """Return whether a stop or target is at the venue, except for what is too small to trade."""
+    """Return whether a stop or a take-profit rests at the venue in full, ignoring a remainder that is too small to
+    trade.
+    """
     resting = total(placed.left for placed in inst.placed(cover.order) if placed.status in ("open", "ending"))
     return bool(resting) and not _tradable(inst, max(cover.quantity - resting, ZERO), cover.trigger)
 
 
 def lacks_stop(inst: InstrumentState) -> bool:
-    """Return whether a stop that the venue would take is not there."""
+    """Return whether a position's stop is missing at the venue, although the venue supports stops of that size."""
     stops = (cover for cover in covers(inst) if cover.order.role == "stop" and inst.market.has_stops)
     return any(_tradable(inst, cover.quantity, cover.trigger) and not rests(inst, cover) for cover in stops)
 
@@ -329,7 +341,7 @@ def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
-    """Yield the steps that bring the venue closer to what should be there."""
+    """Yield the venue calls that bring an instrument's stops, take-profits and exits closer to what they should be."""
     active = covers(inst)
     closer, quantity = _closer(state, inst, active)
     stops = [cover for cover in active if cover.order.role == "stop"]
@@ -509,7 +521,10 @@ def _free(inst: InstrumentState, side: Side) -> Decimal:
 
 
 def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
-    """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
+    """Work out the venue calls that give a stop its right quantity.
+
+    A stop is enlarged by an additional order and not replaced, so the part that is protected stays protected.
+    """
     stop = cover.order
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
     slices = [placed for placed in slices if _counts(inst, placed)]

@@ -68,7 +68,9 @@ LOST_FILLS = (
 
 
 def reads(state: State) -> list[Command]:
-    """Return the reads of one round."""
+    """Return the venue queries of one reconciliation: open orders, trades and funding, and then balances
+    and positions.
+    """
     commands: list[Command] = []
     for key, inst in state.instruments.items():
         if inst.is_listed:
@@ -82,7 +84,7 @@ def reads(state: State) -> list[Command]:
 
 
 def on_read(state: State, result: object) -> None:
-    """Go on to the round's next read, or end the round."""
+    """Advance a reconciliation to its next query. After the last one, compare the venue's holdings with the book's."""
     del state.round[:1]
     state.failed_reads = 0
     if isinstance(result, Holdings):
@@ -90,7 +92,10 @@ def on_read(state: State, result: object) -> None:
 
 
 def on_failure(state: State) -> None:
-    """Skip a read that keeps failing, so that one instrument cannot hold up the others."""
+    """Count a failed query of a reconciliation.
+
+    Skip it if it keeps failing, so that other instruments are still checked.
+    """
     state.failed_reads += 1
     inst = state.instruments.get(instrument_of(state.round[0]))
     if inst and (inst.failing_since or inst.market.instrument in state.skipped or state.failed_reads >= MAX_FAILURES):
@@ -265,9 +270,10 @@ def _not_in_log(order: OrderReport, advice: str) -> Difference:
 
 
 def cancels_for_kill(state: State, inst: InstrumentState) -> Iterator[Cancel]:
-    """Yield the cancel of a forgotten order that keeps a kill from closing the position. Stops go last.
+    """Yield a cancel for one of the book's orders that is missing from the log and blocks the kill switch from closing.
 
-    Two rounds must have found that the log's stops could replace all such orders, and the market must be open.
+    Stops are canceled last. The market must be open, and two reconciliations must have found that the logged stops
+    could replace all such orders.
     """
     if not inst.forgotten or inst.market.status != "trading" or inst.blocker or not (inst.is_steady or inst.is_guarded):
         return
@@ -289,9 +295,10 @@ def cancels_for_kill(state: State, inst: InstrumentState) -> Iterator[Cancel]:
 
 
 def record_cancel(state: State, cancel: Cancel) -> None:
-    """Report the cancel of a forgotten order first, so that an executor that has been replaced cannot send it.
+    """Log that an order which is missing from the log will be canceled, before the cancel is sent.
 
-    It is repeated if two more rounds find the order.
+    An executor that has been replaced cannot write to the log, and so cannot send the cancel. The cancel is repeated if
+    two more reconciliations still find the order.
     """
     inst = state.instruments[cancel.placement.instrument]
     order = next(each for each in inst.forgotten or () if each.venue_order == cancel.venue_order)
@@ -367,7 +374,9 @@ def _drift(state: State, balance: Decimal) -> Difference | None:
 
 
 def unfinished(inst: InstrumentState) -> str:
-    """Return what failed calls have left undone in an instrument, or an empty string. It may be no difference yet."""
+    """Describe the work that failed venue calls have left undone, such as a fill without a stop; empty if there is
+    none.
+    """
     live = inst.live.values()
     if inst.failing_since and any(each.order.role == "entry" and inst.unlisted(each) for each in live):
         return "an entry has filled, but its trades cannot be read, so it may have no stop"
@@ -380,6 +389,6 @@ def unfinished(inst: InstrumentState) -> str:
 
 
 def unprotected(inst: InstrumentState) -> Decimal:
-    """Return the whole lots of a position for which no stop is known to rest, as after a trade by hand."""
+    """Return the quantity of a position that no stop at the venue covers, rounded down to whole lots."""
     resting = total(each.left for each in inst.live.values() if each.order.role == "stop" and each.status == "open")
     return plain(floor_to_step(max(abs(inst.position) - resting, ZERO), inst.market.lot_size))

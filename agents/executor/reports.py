@@ -1,4 +1,7 @@
-"""Turns what the venue says about orders into signals for the table in `life.py`. No report ever becomes a fill."""
+"""Updates each order's status from the venue's order reports.
+
+Fills are never taken from these, only from its trades.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,10 @@ INSISTENT_TRIES = 20
 
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
-    """Apply the answer to a placement. A leg that it leaves out, or calls a duplicate, is looked up."""
+    """Handle the venue's response to new orders.
+
+    An order that it omits, or calls a duplicate, is looked up afterwards.
+    """
     inst = state.instruments[placements[0].instrument]
     for placement in placements:
         placed = inst.live[placement.id]
@@ -50,7 +56,10 @@ def on_placed(state: State, placements: Sequence[Placement], result: list[OrderR
 
 
 def on_asked(state: State, command: Cancel | Amend) -> None:
-    """Time the next cancel. It is sent unless a lookup shows the end or the new terms, whatever the answer was."""
+    """Schedule a repeat cancel after a cancel or an amendment was sent, whatever the venue replied.
+
+    The repeat is dropped once a status lookup shows that the order has ended or has its new terms.
+    """
     inst, name = state.instruments[command.placement.instrument], command.placement.id
     if (placed := inst.known(name)) is None:  # a forgotten order: the list of open ones shows its end
         return
@@ -60,7 +69,10 @@ def on_asked(state: State, command: Cancel | Amend) -> None:
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
-    """Apply a lookup. That the venue does not know an order counts only once the request can no longer arrive."""
+    """Handle the result of an order status lookup.
+
+    "Unknown order" is believed only once so much time has passed that the order cannot still be on its way.
+    """
     inst = state.instruments[placement.instrument]
     placed = inst.live.get(placement.id) or inst.past[placement.id]
     if listed is None and placed.seems_refused and placed.status == "sent" and not placed.found_at:
@@ -76,7 +88,9 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
 
 
 def on_identified(state: State, inst: InstrumentState, venue_order: str, name: str) -> None:
-    """Apply the client id of an order that has traded. An entry's fills then need no lookup, which may be failing."""
+    """Link a venue's order id to its client order id, so that an entry's fills can be booked even if status lookups
+    fail.
+    """
     inst.client_ids[venue_order], inst.attributed_at = name, state.now
     if sealed(state.book, name) == name:
         inst.seek()
@@ -98,10 +112,10 @@ def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
 
 
 def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
-    """Apply the list of open orders. One of ours that is missing from it is looked up.
+    """Compare the venue's list of open orders with ours, and schedule a status lookup for each of ours that is missing.
 
-    If lookups fail, a second list without the order stands in for them, and the trades then show what it has filled.
-    An order that only a lost part of the log explains may have traded once it is gone.
+    If lookups fail, an order that is missing from two lists counts as ended, and the trades show how much of it filled.
+    An order of ours that is not in the log and disappears from the list may have filled too.
     """
     inst.orders_at, inst.listed_turn, forgotten = state.now + POLL_NS, state.turn, []
     _note_listing(inst, listing)
@@ -240,7 +254,10 @@ def _compare_terms(state: State, inst: InstrumentState, placed: Placed, listed: 
 
 
 def is_edited(inst: InstrumentState, placed: Placed, listed: OrderReport) -> bool:
-    """Return whether a stop has grown or moved. For shares, brokers do that themselves at splits and dividends."""
+    """Return whether someone else has enlarged or moved a stop at the venue.
+
+    A stock broker's own adjustments for splits and dividends are allowed for.
+    """
     sent, shown = placed.placement.trigger_price, listed.trigger_price
     has_moved = bool(sent and shown and abs(shown - sent) > max(inst.market.tick_size, sent * ROUNDING))
     if inst.market.kind != "margin":

@@ -28,7 +28,9 @@ WAY_OUT = (
 
 
 def differs(inst: InstrumentState) -> bool:
-    """Return whether the venue shows a change that a corporate action on the book's shares could explain."""
+    """Return whether the broker's share count differs from the book's in a way that an unannounced split
+    could explain.
+    """
     if not inst.has_shares or inst.leeway.is_infinite() or not (inst.position or inst.held):
         return False
     lacks_some = covered(inst.position, inst.held) < abs(inst.position)
@@ -47,7 +49,10 @@ def _has_split_stop(inst: InstrumentState) -> bool:
 
 
 def on_holdings(state: State, inst: InstrumentState) -> None:
-    """Take a count. If it differs, and none of the book's orders can be the reason, a reconciliation decides."""
+    """Compare the broker's share count with the book's.
+
+    Start a reconciliation if no pending fill explains a difference.
+    """
     inst.counted_at = state.now
     may_have_traded = any(each.status == "sent" or each.reported > each.booked for each in inst.live.values())
     if inst.count == "due" and differs(inst) and not may_have_traded:
@@ -57,7 +62,9 @@ def on_holdings(state: State, inst: InstrumentState) -> None:
 
 
 def review(state: State, inst: InstrumentState) -> None:
-    """End a halt that trades have explained since, and ask for a count if an order has waited for the open."""
+    """Lift a halt over a share count that now agrees, and request a new count before an order that
+    waited for the open.
+    """
     if inst.count == "differs" and not differs(inst):
         inst.count = "agrees"
     if any(inst.counted_at < order.request.place_from <= state.now for order in inst.orders.values()):
@@ -65,7 +72,10 @@ def review(state: State, inst: InstrumentState) -> None:
 
 
 def must_wait(state: State, inst: InstrumentState) -> bool:
-    """Return whether to leave the position alone. A suspicion that cannot be checked holds up no stop or exit."""
+    """Return whether orders must wait because the broker's share count differs from the book's, or is being checked.
+
+    If the check itself keeps failing, stops and exits are not held up.
+    """
     if not (inst.has_shares and inst.is_listed):
         return False
     if inst.count == "differs":
@@ -79,13 +89,16 @@ def _keeps_failing(state: State, read: type, instrument: str) -> bool:
 
 
 def reported(state: State, inst: InstrumentState) -> Difference | None:
-    """Return the difference for which an instrument is halted, once a second reconciliation has confirmed it."""
+    """Return the share-count mismatch that halts an instrument, or None until two reconciliations have confirmed it."""
     about = "position", inst.market.instrument
     return next((x for x in state.lasting if inst.count == "differs" and (x.kind, x.instrument) == about), None)
 
 
 def settle(state: State, inst: InstrumentState) -> None:
-    """Undo what the new prices have set off: entries, triggers and moves of a stop. Exits wait."""
+    """Cancel entries, stop triggers and stop moves in an instrument that is halted for a suspected split.
+
+    Post-split prices may have caused them by mistake. Exits are kept until the halt ends.
+    """
     for order in list(inst.orders.values()) if reported(state, inst) else ():
         order.is_triggered, order.passed_at = order.is_triggered and bool(order.filled), 0
         if order.role == "entry" and inst.placed(order):
@@ -95,7 +108,10 @@ def settle(state: State, inst: InstrumentState) -> None:
 
 
 def tasks(state: State, inst: InstrumentState) -> list[Task]:
-    """Return a count that is due, and the urgent cancels. A stop leaves if it could only open a position."""
+    """Return the venue calls for a share count in doubt: reading the holdings, and cancels that cannot wait.
+
+    A stop is canceled if the shares are gone, so that it could only open a new position.
+    """
     is_halted = reported(state, inst) is not None
     would_open = is_halted and not (inst.market.has_harmless_stops or covered(inst.position, inst.held))
     cancels = [
@@ -110,10 +126,10 @@ def tasks(state: State, inst: InstrumentState) -> list[Task]:
 
 
 def difference(inst: InstrumentState) -> Difference:
-    """Return what differs, and the way out.
+    """Describe a mismatch between the broker's share count and the book's, with advice on how to resolve it.
 
-    More shares of a long position only understate the book's equity, so its other instruments trade on. Anything else
-    halts the book, which sizes its entries by that equity.
+    Extra shares in a long position only understate equity, so other instruments keep trading. Any other mismatch halts
+    the whole book, because entries are sized by equity.
     """
     owners = f" (of which {plain(inst.other)} were not the book's)" if inst.other else ""
     stops = ", ".join(terms_of(order) for order in inst.listing if order.trigger_price)

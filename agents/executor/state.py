@@ -58,17 +58,25 @@ def sealed(book: str, name: str) -> str:
 
 
 def series_of(name: str) -> str:
-    """Return the series of an unlogged stop's client order id."""
+    """Return a client order id without its running number.
+
+    Stops placed during an outage of the log share this prefix.
+    """
     return name[:_NUMBER_AT]
 
 
 def covered(position: Decimal, held: Decimal) -> Decimal:
-    """Return the size of the part of a position that an account with a signed holding still has."""
+    """Return how much of the book's signed `position` is backed by the venue's signed holding `held`,
+    without a sign.
+    """
     return max(min(abs(position), held if position > ZERO else -held), ZERO)
 
 
 class Order(Struct, eq=False):
-    """One of the book's orders."""
+    """An order that the book has requested, with its progress.
+
+    The executor may need several venue orders to carry it out.
+    """
 
     request: OrderRequested
     role: OrderRole
@@ -164,7 +172,7 @@ class Order(Struct, eq=False):
 
 
 class Amendment(Struct, frozen=True):
-    """New terms of a resting stop, and the order that it then carries out."""
+    """A new quantity and trigger price for a stop at the venue, and the book's order that asks for them."""
 
     order: Order
     quantity: Decimal
@@ -172,7 +180,7 @@ class Amendment(Struct, frozen=True):
 
 
 class Placed(Struct, eq=False):
-    """A placement and its progress."""
+    """One order sent to the venue (a placement), with its status and filled quantity."""
 
     placement: Placement
     order: Order
@@ -279,7 +287,7 @@ class Sighting(Struct, frozen=True):
 
 
 class InstrumentState(Struct):
-    """Everything about one instrument."""
+    """The executor's state for one instrument: its trading rules, position, orders and polling timers."""
 
     market: Market
     orders: dict[str, Order] = {}
@@ -562,7 +570,7 @@ class Backoff(Struct):
 
 
 class State(Struct):
-    """The executor of one book at one venue."""
+    """The whole state of the executor, which sends one book's orders to one venue."""
 
     book: str
     account: Account

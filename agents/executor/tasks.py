@@ -1,4 +1,4 @@
-"""What the executor could do next. Tasks are derived anew for each command, and only one is carried out."""
+"""The candidate calls to the venue. The executor lists them anew at each step, and makes only the most urgent one."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorum.schemas.events.execution import OrderType, TimeInForce
 
 
 class Rank(IntEnum):
-    """Urgency, the highest first."""
+    """The priority of a call to the venue, from the most urgent (a cancel) to the least (a retry)."""
 
     CANCEL = auto()
     PROTECT = auto()
@@ -24,7 +24,7 @@ class Rank(IntEnum):
 
 
 class Draft(NamedTuple):
-    """A placement before it is recorded."""
+    """The terms of an order that the executor plans to send, before it is logged and gets a client order id."""
 
     order: Order
     order_type: OrderType
@@ -37,7 +37,10 @@ class Draft(NamedTuple):
 
 
 class Task(NamedTuple):
-    """Drafts to place, a placement to cancel, or a read. Within a rank, the one that is due first wins."""
+    """A possible next call to the venue: place orders, cancel an order, or query.
+
+    At equal priority, the earliest due wins.
+    """
 
     rank: Rank
     what: list[Draft] | Placed | Command

@@ -1,7 +1,7 @@
-"""Books the venue's history: trades, their fees, and funding. Nothing else becomes a fill.
+"""Books fills, fees and funding from the venue's trade history, which is the only source of fills.
 
-An event's id comes from that history alone, so a trade is booked once however often it is listed. A trade that is none
-of the book's orders is the owner's. It becomes a fill only as far as it leaves the book's position uncovered.
+Event ids are derived from that history, so a trade is booked once however often it is listed. A trade from none of the
+book's orders belongs to the account's owner. It is booked only as far as it eats into the book's own position.
 """
 
 from __future__ import annotations
@@ -41,13 +41,18 @@ PUSHED_NS = NS_PER_S // 4
 
 
 def on_push(inst: InstrumentState) -> None:
-    """Bring the next list of trades forward. A push books nothing, so one that is lost or false costs only time."""
+    """Poll the venue's trades sooner, because its stream has announced a fill.
+
+    The announcement itself is never booked, so a lost or false one costs only time.
+    """
     if inst.live:
         inst.is_pushed, inst.trades_at = True, min(inst.trades_at, inst.traded_at + PUSHED_NS)
 
 
 def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
-    """Book the new trades whose orders are known, and keep the others until theirs are."""
+    """Book the venue's new trades that can be matched to an order, and hold the others until their orders are
+    identified.
+    """
     _sight(state, inst, trades)
     is_behind = inst.is_pushed and not inst.unbooked and any(p.order.role == "entry" for p in inst.live.values())
     inst.traded_at, inst.traded_turn, inst.is_pushed = state.now, state.turn, False
@@ -64,9 +69,10 @@ def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]
 
 
 def on_incomplete(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
-    """Book the trades of known orders from a list that lacks some rows, and have the holdings confirm the position.
+    """Book what is safe from a trade list that could be read only in part, and have the position checked at the venue.
 
-    The others wait for a whole list, and so does one that closes more than is booked: its entry may be what is lacking.
+    Trades of unknown orders wait for a complete list. So does an exit larger than the booked position, because its
+    entry may be among the missing rows.
     """
     if trades:  # a stop may be waiting for the holdings, so the reconciliation does not try this list again
         state.skipped.add(inst.market.instrument)
@@ -101,7 +107,10 @@ def _sight(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -
 
 
 def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:
-    """Book the new funding payments, without the owner's share. Those after an unbooked trade wait for it."""
+    """Book new funding payments, except the part due to positions that the account's owner holds outside the book.
+
+    A payment waits until all earlier trades are booked.
+    """
     since = inst.funding_until - OVERLAP_NS
     until = min((seen.trade.at for seen in inst.unbooked.values()), default=NEVER)
     for payment in sorted(payments, key=lambda each: each.at):
@@ -115,7 +124,10 @@ def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingRe
 
 
 def book_trades(state: State, inst: InstrumentState) -> None:
-    """Book trades in the venue's order, up to the first whose order is unsettled. End placements that add up."""
+    """Book pending trades in time order, stopping at the first that cannot be attributed yet.
+
+    Then close the venue orders whose trades are all booked.
+    """
     for name, seen in sorted(inst.unbooked.items(), key=lambda item: (item[1].trade.at, len(item[0]), item[0])):
         placed = _placement_of(inst, seen.trade)
         if placed and awaits_split(state, inst, placed, seen):
@@ -142,7 +154,7 @@ def record_attached(state: State, inst: InstrumentState, entry: Placed, quantity
 
 
 def to_identify(state: State, inst: InstrumentState) -> Iterator[Placed]:
-    """Yield the placements to look up now, because a trade without a known order may be theirs."""
+    """Yield our orders whose status should be queried now, because an unmatched trade might belong to one of them."""
     for seen in inst.unbooked.values():
         if _placement_of(inst, seen.trade) is None:
             for placed in _suspects(inst, seen):
@@ -151,14 +163,18 @@ def to_identify(state: State, inst: InstrumentState) -> Iterator[Placed]:
 
 
 def to_attribute(state: State, inst: InstrumentState) -> Iterator[str]:
-    """Yield the venue's ids of unknown orders that have traded, and may be unlogged or in a lost part of the log."""
+    """Yield the venue order ids of unmatched trades that might come from our own orders which are
+    missing from the log.
+    """
     for seen in inst.unbooked.values():
         if _needs_client_id(state, inst, seen):
             yield seen.trade.venue_order
 
 
 def to_count(state: State, inst: InstrumentState) -> Iterator[Command]:
-    """Yield the read that shows whether someone has sold the book's coins, or some that were just deposited."""
+    """Yield the query that tells whether an outside sale took the book's coins, or other coins that were just
+    deposited.
+    """
     if any(_needs_count(state, inst, seen) for seen in inst.unbooked.values()):
         if inst.held_turn < max(seen.turn for seen in inst.unbooked.values()):
             yield ReadHoldings()
@@ -311,7 +327,7 @@ def _book_coin_fee(state: State, inst: InstrumentState, trade: TradeReport) -> N
 
 
 def forget_booked(inst: InstrumentState) -> None:
-    """Forget the ids of the trades and payments that no list will show again."""
+    """Drop the ids of booked trades and payments that are too old for the venue to list again."""
     inst.booked = {name: at for name, at in inst.booked.items() if at > _horizon(inst)}
 
 

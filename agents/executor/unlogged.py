@@ -1,15 +1,16 @@
-"""Stops that are placed while the log cannot be written, and how they get into it afterwards.
+"""Places stops while the log (Kafka) cannot be written, and records them in the log afterwards.
 
-The log is what fences a second executor. Without it, a copy of the state places and resizes stops, only where one too
-many cannot open a position, and only until it sees that someone else looks after the instrument. Its events are thrown
-away. The ids of its stops follow from the book's stop order and are numbered, so the executor looks up one after
-the other. Venues forget canceled orders, so the search goes on while an open order or a trade has a later number.
+Normally the log keeps two executors from acting at once. During an outage, a copy of the state places and resizes
+stops, but only where a duplicate stop cannot open a position, and only until it sees another executor at work. The
+copy's events are thrown away.
 
-For the same reason, no lookup proves that an id is free, so two executors never share a series of ids. The first series
-belongs to the one that placed the entry. That of a successor becomes known through an open order or a trade.
+These stops get consecutively numbered client ids, called a series, so they can later be looked up one by one. Venues
+forget canceled orders, so the search continues while any open order or trade has a higher number. For the same reason
+no lookup proves an id unused, so each executor has its own series. The first series belongs to the executor that placed
+the entry. A successor's series is discovered from an open order or a trade.
 
-At a broker, a stop too many would open a position, so its terminal is the fence. Only the first series is used there,
-and no stop is canceled, since the fence may close before the next one is placed.
+At a stock broker a duplicate stop would open a position, so there the broker's terminal keeps a second executor out.
+Only the first series is used, and no stop is canceled, since access may be lost before its replacement is placed.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ from quorum.schemas.venue import OrderReport, Placement
 
 
 def is_needed(state: State) -> bool:
-    """Return whether there is something to do without the log, or soon may be."""
+    """Return whether the executor must keep working during an outage of the log, because a position may need a stop."""
     return any(
         _may_lack_stop(inst) if _may_place(inst) else entries.exposed(inst) for inst in state.instruments.values()
     )
@@ -54,9 +55,9 @@ def _may_place(inst: InstrumentState) -> bool:
 
 
 def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> State:
-    """Turn a copy of the state into one that works without the log.
+    """Prepare a copy of the executor's state for placing stops while the log cannot be written.
 
-    `unsent` wait for the log, and `sent` are the changes of an earlier copy that has crashed.
+    `unsent` are the venue calls that still wait for the log. `sent` are those made by an earlier copy that crashed.
     """
     copy.cut_off_at = copy.now
     copy.turn += 1  # no earlier answer counts as the latest
@@ -70,7 +71,7 @@ def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> 
 
 
 def own_series(state: State, inst: InstrumentState, stop: Order) -> str:
-    """Return the series of a stop order's ids that only this executor uses."""
+    """Return this executor's own prefix for the client ids of stops that it places while the log cannot be written."""
     return stop.series(0 if stop.request.protects and stop.lot not in inst.inherited else state.started_at)
 
 
@@ -80,9 +81,10 @@ def _may_lack_stop(inst: InstrumentState) -> bool:
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
-    """Yield the steps that bring each stop to its quantity. Just before each, open orders and trades are read.
+    """Yield the venue calls that keep positions protected by stops while the log cannot be written.
 
-    An entry is canceled if it keeps a stop out, or if its fills might get none in a long outage or a shutdown.
+    Open orders and trades are read just before each change. An entry is canceled if it blocks a stop, or if its fills
+    might get no stop during a long outage or a shutdown.
     """
     if inst.takes_unlogged_stops:
         yield from (Task(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
@@ -133,7 +135,10 @@ def _next_look(state: State, inst: InstrumentState) -> Command | None:
 
 
 def suspect(state: State, sent: Sequence[Command] = ()) -> None:
-    """Have the venue asked about whatever may have been done without the log. `sent` is what this process has done."""
+    """Schedule a search of the venue for orders that were sent but never logged.
+
+    `sent` has those known to this process.
+    """
     for placement in (each for command in sent if isinstance(command, Place) for each in command.placements):
         if not (inst := state.instruments[placement.instrument]).known(placement.id):
             inst.unrecorded[placement.id] = placement
@@ -146,7 +151,10 @@ def suspect(state: State, sent: Sequence[Command] = ()) -> None:
 
 
 def follow_up(state: State, inst: InstrumentState) -> None:
-    """Search once more after a stop order has ended. A predecessor's stop may show late, and close the next entry."""
+    """Search the venue once more for unlogged copies of a stop order that has ended.
+
+    A stop from an earlier executor may appear late, and would then close the next position.
+    """
     for stop, due in list(inst.bygone.items()):
         if due <= state.now:
             inst.bygone[stop], inst.orders_at = NEVER, 0
@@ -156,7 +164,7 @@ def follow_up(state: State, inst: InstrumentState) -> None:
 
 
 def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
-    """Yield a lookup of the next unlogged id for each stop order that may have one at the venue."""
+    """Yield the venue queries that look for stops placed during an outage of the log, by trying each next client id."""
     if not (inst.orders_at or state.cut_off_at) and inst.unsought():  # the list shows how far to search
         yield ReadOrders(inst.market.instrument)
     for name, order in _sought(state, inst).items():
@@ -175,7 +183,10 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
 
 
 def sought_from(state: State, inst: InstrumentState) -> int:
-    """Return when the lookups may start. Until then, a predecessor's last logged order could open the fence for it."""
+    """Return when the search for unlogged stops may start, in ns.
+
+    Until then an earlier executor could still place one.
+    """
     may_race = inst.market.has_fence and any(stop.lot in inst.inherited for stop in inst.unsought())
     return state.started_at + SEND_WITHIN_NS if may_race and not state.is_read_only else 0
 
@@ -193,7 +204,9 @@ def _trigger(inst: InstrumentState, stop: Order) -> Decimal:
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
-    """Record an unlogged stop that a lookup has found or a later one implies. It is then like any other."""
+    """Log a stop that was placed during an outage of the log, once a lookup finds it or a higher id proves that it
+    existed.
+    """
     inst = state.instruments[placement.instrument]
     if order := _sought(state, inst).get(placement.id):
         own, series = inst.unrecorded.pop(placement.id, None), series_of(placement.id)
@@ -225,7 +238,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
 
 
 def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
-    """Apply the list of open orders. It also answers the lookups of the unlogged stops in it, which may be failing."""
+    """Process the venue's list of open orders, and log any stops in it that were placed during an outage of the log."""
     for listed in listing:
         if listed.quantity and not inst.known(listed.id) and sealed(state.book, listed.id) == listed.id:
             _record_unexpected(state, inst, listed)
@@ -250,7 +263,10 @@ def _record_unexpected(state: State, inst: InstrumentState, listed: OrderReport)
 
 
 def is_catching_up(state: State, inst: InstrumentState) -> bool:
-    """Return whether to change nothing yet: a stop would be placed twice, or canceled before its fill is booked."""
+    """Return whether orders must stay unchanged while stops from an outage of the log are still being searched for.
+
+    Acting earlier could place a stop twice, or cancel one before its fill is booked.
+    """
     backoffs = (state.backoffs.get((Find, name), Backoff()) for name in _sought(state, inst))
     is_blind = inst.market.has_fence and inst.orders_at <= state.now  # only a recent list stands in for lookups
     return any(is_blind or each.failures < MAX_FAILURES for each in backoffs) or (

@@ -1,1 +1,1 @@
-"""Turns targets into goals, and keeps them up to date as orders fill and time passes."""
+"""Turns targets (what a strategy asks to hold) into goals (the same in quantities), and updates them as orders fill."""

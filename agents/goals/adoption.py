@@ -1,4 +1,7 @@
-"""Makes a target the goal of its instrument. Nothing is placed here, so of several targets only the last one trades."""
+"""Turns a strategy's target into the instrument's goal, the sized position that orders then work towards.
+
+No order is placed here, so of several targets in a row only the last one is traded.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,9 @@ _SIZE = attrgetter("size")
 
 
 def contradiction(legs: tuple[Leg, ...]) -> str:
-    """Return why some legs are no valid target, or an empty string."""
+    """Return why the orders (legs) that a strategy asks for are invalid together, or an empty string if
+    they are valid.
+    """
     for leg in legs:
         if (leg.reduces and not leg.limit) or (leg.trigger and (leg.reduces or not leg.size)):
             return "an exit without a `limit`, or with a `trigger`; to leave at a worse price, set a stop"
@@ -59,7 +64,9 @@ def _wrong_levels(levels: Levels, size: float) -> str:
 
 
 def with_levels_of(earlier: Target, target: Target) -> Target:
-    """Return a target with the levels that it leaves as they are, for a goal that has not followed the earlier one."""
+    """Return a target in which any stop or take-profit left out is filled in from an earlier target that was never
+    applied.
+    """
     legs = (leg for leg in earlier.legs if leg.levels and not (leg.reduces and leg.size))
     if (source := min(legs, key=lambda leg: (bool(leg.limit or leg.trigger), abs(leg.size)), default=None)) is None:
         return target
@@ -72,7 +79,7 @@ def with_levels_of(earlier: Target, target: Target) -> Target:
 
 
 def adopt(desk: Desk, holding: Holding, stated: Statement, equity: Decimal, author: Author = "strategy") -> None:
-    """Make a target the goal, and size it on this equity."""
+    """Make a strategy's target the position that the instrument's orders work towards, sized on the given equity."""
     target, resting, side = stated.target, [], _side_of(holding, stated.target.legs)
     if desk.began_at and side != holding.goal.side and author != "operator":
         missed.report_unreached(desk, holding, "the signal has ended first")
@@ -134,7 +141,7 @@ def _side_of(holding: Holding, legs: tuple[Leg, ...]) -> int:
 
 
 def state_levels(goal: Goal, levels: Levels | None) -> None:
-    """Make these the levels of the whole position. Those that they leave out stay."""
+    """Set a new stop or take-profit for the whole wanted position. A level that is left out keeps its value."""
     if levels:
         goal.levels, goal.new_levels = levels.over(goal.levels), levels.over(goal.new_levels)
 
@@ -205,14 +212,14 @@ def _keep_entering(holding: Holding, before: SizedLeg | None) -> None:
 
 
 def rescale(holding: Holding, stated: Statement, scale: float) -> None:
-    """Multiply a weight by another factor, as far as its entry has not been approved."""
+    """Apply a new scale factor to a target weight, unless the size of its entry is already approved."""
     goal, stated.scale = holding.goal, scale
     if goal.unit == "weight" and goal.now and not goal.now.is_firm and stated.target.legs:
         goal.now.size = abs(stated.target.legs[0].size) * scale
 
 
 def size_late_reduction(desk: Desk, holding: Holding) -> None:
-    """Size the reduction to a weight again if prices have moved before all of it could be sent."""
+    """Recompute how much to sell to reach a target weight, if prices have moved before the whole exit could be sent."""
     goal, held = holding.goal, holding.held(holding.goal.side)
     if goal.now is None or held <= goal.most or goal.sized_at == desk.priced_seq:
         return
@@ -226,7 +233,10 @@ def size_late_reduction(desk: Desk, holding: Holding) -> None:
 
 
 def reduced_to(holding: Holding, size: float) -> Decimal:
-    """Return the quantity that is left of the position at a smaller size. Neither part may be too small to trade."""
+    """Return the quantity to keep when a position is reduced to `size`.
+
+    Neither the part that is closed nor the part that is kept may be below the venue's minimum.
+    """
     held_size, held = kept(holding, holding.goal.side)
     if not size or size >= held_size:
         return held if size else ZERO
@@ -289,6 +299,6 @@ def _keep_approved(holding: Holding, old: Goal) -> None:
 
 
 def size_trims(holding: Holding) -> None:
-    """Divide the position among the exits that wait for a price."""
+    """Compute how much of the position is to remain after each of its partial limit exits."""
     for leg in holding.goal.trims:
         leg.quantity = reduced_to(holding, leg.size)

@@ -23,7 +23,7 @@ LEAD_NS = 15 * NS_PER_MIN
 
 
 def schedule(desk: Desk, holding: Holding, stated: Statement) -> Statement | None:
-    """Set the legs of a new target aside that wait for an auction. Return what is to be followed at once, if any."""
+    """Queue the parts of a target that are to trade at the open or the close. Return the part to trade now, if any."""
     for replaced in desk.scheduled.pop(holding.lead.name, ()):  # the levels that a target leaves out stay
         stated.target = with_levels_of(replaced.target, stated.target)
     legs, usual, before = stated.target.legs, desk.book.execution.at, holding.lead.signal.stated
@@ -59,7 +59,7 @@ def _next(desk: Desk, holding: Holding, auction: Auction) -> Timing:
 
 
 def take_due(desk: Desk, holding: Holding) -> Statement | None:
-    """Return the next scheduled target if its time has come. Otherwise ask for a clock tick at that time."""
+    """Pop the next target that waits for the open or the close, if it is due. Otherwise set a timer and return None."""
     if not (scheduled := desk.scheduled.get(holding.lead.name)):
         return None
     first, *later = scheduled
@@ -71,19 +71,21 @@ def take_due(desk: Desk, holding: Holding) -> Statement | None:
 
 
 def drop_side(desk: Desk, holding: Holding, side: int) -> None:
-    """Forget the scheduled targets on one side, so that none opens a position again that has ended since."""
+    """Drop the long or the short targets that wait for an auction, so that they cannot reopen a position that has
+    ended.
+    """
     _set(desk, holding, (each for each in desk.scheduled.get(holding.lead.name, ()) if size_of(each) * side <= 0.0))
 
 
 def withdraw_entries(desk: Desk, holding: Holding) -> None:
-    """Let the scheduled targets only reduce or close the position, if there is one."""
+    """Restrict the targets that wait for an auction to reducing the position. If there is no position, drop them."""
     if scheduled := desk.scheduled.get(holding.lead.name):
         may_hold = holding.trading.reach(1) or holding.trading.reach(-1)
         _set(desk, holding, (replace(each, only_reduces=True) for each in scheduled if may_hold))
 
 
 def size_of(scheduled: Statement) -> float:
-    """Return the signed size of a scheduled target, which has one leg."""
+    """Return the position that a target which waits for an auction asks for, negative if short."""
     return scheduled.target.legs[0].size
 
 
@@ -94,7 +96,10 @@ def _set(desk: Desk, holding: Holding, scheduled: Iterable[Statement]) -> None:
 
 
 def timing_of(desk: Desk, holding: Holding) -> Timing | None:
-    """Return the auction that an order for the goal can still reach. A forced exit waits for none."""
+    """Return the opening or closing auction in which the next order should trade.
+
+    Return None if none was requested, if it has passed, or if an exit is forced and cannot wait.
+    """
     timing = holding.goal.timing
     return timing if timing and desk.now <= timing.at and not _is_forced(desk, holding) else None
 
@@ -104,7 +109,7 @@ def _is_forced(desk: Desk, holding: Holding) -> bool:
 
 
 def point_out_missed_close(desk: Desk, holding: Holding, order: OrderRequested) -> None:
-    """Warn of an order for the next open that makes up for the last close."""
+    """Warn that an order has missed the closing auction, and will trade at the next open."""
     timing, calendar = holding.goal.timing, holding.calendar
     if not (timing and timing.auction == "close" and calendar) or _is_forced(desk, holding):
         return
@@ -114,7 +119,9 @@ def point_out_missed_close(desk: Desk, holding: Holding, order: OrderRequested) 
 
 
 def place_from(desk: Desk, holding: Holding) -> int:
-    """Return from when an entry or an exit may be sent as an ordinary order; 0 if it may now."""
+    """Return the time until which an order waits for its auction or for the market to open, in ns; 0 if it need not
+    wait.
+    """
     if timing := timing_of(desk, holding):
         return timing.at
     opens_at = holding.calendar.opens_at(desk.now) if holding.calendar else 0

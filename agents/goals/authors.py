@@ -1,6 +1,6 @@
-"""Decides whose target is an instrument's goal: an operator's, else that of a vote that leads, else the strategy's.
+"""Decides who sets an instrument's wanted position: an operator first, then an overriding vote, then the strategy.
 
-The strategy's newest target and the last vote are remembered apart, so either can become the goal later.
+The strategy's newest target and the models' last vote are both stored, so that either can take over later.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ MAX_WEIGHT = 1_000
 
 
 def objection(desk: Desk, event: TargetsStated) -> str:
-    """Return why an answer is ignored as a whole, or an empty string."""
+    """Return why a strategy's set of targets is invalid or out of date, or an empty string if it can be used."""
     problems = (_wrong_target(desk, target, event.unit) for target in event.targets)
     return _out_of_turn(desk, event) or next(filter(None, problems), "")
 
@@ -75,7 +75,7 @@ def _wrong_target(desk: Desk, target: Target, unit: Unit) -> str:
 
 
 def record_targets(desk: Desk, event: TargetsStated, scale: float, equity: Decimal) -> None:
-    """Remember each target of an answer, with its sizes multiplied by `scale`. All are sized on the same equity."""
+    """Store the target positions that a strategy has sent, multiplied by `scale`. All are sized on the same equity."""
     answers = desk.answers
     answers.saw, answers.epoch = event.saw or answers.saw, event.epoch
     for target in event.targets:
@@ -119,20 +119,20 @@ def _unless_overtaken(desk: Desk, holding: Holding, event: TargetsStated, target
 
 
 def without_side(target: Target, side: int) -> Target:
-    """Return a target with only its legs on the other side, or the target itself if it has none on this one."""
+    """Return a target without its long orders (`side` 1) or its short orders (-1). It is unchanged if it has none."""
     if any(leg.size * side > 0.0 for leg in target.legs):
         return replace(target, legs=tuple(leg for leg in target.legs if leg.size * side < 0.0))
     return target
 
 
 def state(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) -> None:
-    """Take the strategy's new target: at once, or at the auctions that it is meant for."""
+    """Apply the strategy's new target position now, or queue it for the opening or closing auction that it names."""
     if now := auctions.schedule(desk, holding, stated):
         _follow(desk, holding, now, equity)
 
 
 def follow_schedule(desk: Desk, holding: Holding) -> None:
-    """Take the targets whose auction is near. One that an outage has missed is traded at the market."""
+    """Apply the queued targets whose auction is near. If the auction was missed in an outage, trade at the market."""
     while due := auctions.take_due(desk, holding):
         _follow(desk, holding.trading, due, max(desk.equity(), ZERO))
         if due.only_reduces:
@@ -158,7 +158,7 @@ def _follow(desk: Desk, holding: Holding, stated: Statement, equity: Decimal) ->
 
 
 def withdraw_entries(desk: Desk, holding: Holding) -> None:
-    """Let the strategy's last target keep what it has, and open nothing more."""
+    """Drop the unfilled entries of the strategy's last target, and keep the position that is already held."""
     auctions.withdraw_entries(desk, holding)
     if holding.goal.author == "strategy":
         drop_entries(holding)
@@ -167,7 +167,7 @@ def withdraw_entries(desk: Desk, holding: Holding) -> None:
 
 
 def return_to_strategy(desk: Desk, holding: Holding) -> None:
-    """Make the strategy's newest target the goal again. If it has none, the position stays."""
+    """Go back to trading towards the strategy's newest target. If there is none, the position stays as it is."""
     stated = holding.lead.signal.stated or Statement(Target(instrument=holding.name, legs=()), desk.cause)
     if stated.is_spent:
         stated = replace(stated, target=replace(stated.target, legs=(Leg(size=0.0),)))
@@ -178,7 +178,10 @@ def return_to_strategy(desk: Desk, holding: Holding) -> None:
 
 
 def record_vote(desk: Desk, vote: ConsensusReached) -> None:
-    """Remember a consensus on one instrument until it expires. It is a new signal."""
+    """Store the models' consensus on an instrument until it expires.
+
+    As a new signal, it allows re-entry after a stop.
+    """
     holding = desk.holdings[vote.instrument].trading
     signal, lifetime = holding.lead.signal, desk.book.strategy.bias_ttl_min * NS_PER_MIN
     signal.vote, signal.vote_ends_at = vote, holding.lead.clock.after(desk.now, lifetime)
@@ -195,7 +198,9 @@ def void_votes(desk: Desk, change: ModelStageChanged) -> None:
 
 
 def overrules(desk: Desk, holding: Holding) -> bool:
-    """Return whether the vote is the goal: the book has no rule, or the vote is confident enough to differ from it."""
+    """Return whether the models' vote sets the position: there is no rule, or the vote is confident enough to override
+    it.
+    """
     vote, settings, stated = votes.vote_on(desk, holding), desk.book.strategy, holding.lead.signal.stated
     if vote is None or vote.action == "HOLD" or settings.mode == "advisory" or NOT_CURRENT in holding.constraints:
         return False
@@ -208,7 +213,7 @@ def overrules(desk: Desk, holding: Holding) -> bool:
 
 
 def follow_vote(desk: Desk, holding: Holding) -> None:
-    """Let the vote take over the goal or hand it back, and close a position that it is against."""
+    """Apply the models' vote: let it override the strategy or stop doing so, and close a position that it opposes."""
     signal, vote = holding.lead.signal, votes.vote_on(desk, holding)
     if holding.goal.request or holding is not holding.trading:
         return
@@ -231,13 +236,20 @@ def follow_vote(desk: Desk, holding: Holding) -> None:
 
 
 def voted_weights(desk: Desk, vote: ConsensusReached) -> dict[str, float]:
-    """Return a vote's weights. One that it leaves as it is may have drifted above its limit, and is cut alone."""
+    """Return the portfolio weights that the models voted for.
+
+    A weight that they left unchanged may have drifted above the position limit. It is clipped without scaling the
+    others.
+    """
     expected, most = votes.expected_weights(desk), (desk.limits.max_position_pct or inf) / 100
     return {key: max(-most, min(x, most)) if x == expected.get(key) else x for key, x in (vote.weights or {}).items()}
 
 
 def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float], scale: float) -> None:
-    """Make the voters' weights the goals. Where they vote for no change, the last rebalance goes on."""
+    """Start rebalancing to the weights that the models voted for.
+
+    Where a weight is unchanged, earlier orders continue.
+    """
     expected, equity = votes.expected_weights(desk), max(desk.equity(), ZERO)
     desk.answers.votes_end_at = desk.now + desk.book.strategy.bias_ttl_min * NS_PER_MIN
     for name, holding in sorted(desk.holdings.items()):
@@ -256,7 +268,7 @@ def record_weights(desk: Desk, vote: ConsensusReached, weights: dict[str, float]
 
 
 def expire_weights(desk: Desk) -> None:
-    """Drop the increases that are left of the voters' weights."""
+    """Drop the unfilled entries of a rebalance, because the models' vote on those weights has expired."""
     desk.answers.votes_end_at = NEVER
     for holding in desk.listed:
         missed.report_unreached(desk, holding, "the vote has expired first")

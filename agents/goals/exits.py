@@ -1,6 +1,7 @@
-"""Lets the book's `exits` change the goal of an open position: its stop, its size, or its end. `moves` has the exits.
+"""Applies the `exits` settings to an open position: they may move its stop, resize it or close it.
 
-They work whether or not the book is paused. All entries of a position share one stop and one take-profit.
+`moves.py` has the exit rules. They also work while the book is paused. All entries of a position share one stop and one
+take-profit.
 """
 
 from __future__ import annotations
@@ -37,9 +38,10 @@ def _function(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
 
 
 def follow(desk: Desk, holding: Holding) -> None:
-    """Make the moves that the price and the time have reached, and ask for a decision at the next one.
+    """Apply the exit rules whose price or time has been reached, and register the next price or time to wake up at.
 
-    Of several trades, the one that leaves the smallest position is made. Levels are compared as floats, as in `see`.
+    If several rules would trade, the one that leaves the smallest position wins. Levels are compared as floats, as in
+    `see`.
     """
     trade = holding.trade
     if not (trade and trade.managed and holding.goal.side == trade.side) or trade.ended_by or trade.rolled:
@@ -76,7 +78,7 @@ def _follow_with_stop(desk: Desk, holding: Holding, trade: Trade, at_best: OpenP
 
 
 def describe(desk: Desk, holding: Holding, trade: Trade, managed: Managed) -> OpenPosition:
-    """Return a position as its exits see it. A reduction that is under way counts as done."""
+    """Build the view of a position that exit rules receive. A reduction that is still being traded counts as done."""
     side, instrument, fees = trade.side, holding.instrument, desk.book.venue.at(holding.name)
     first, stop = float(managed.first_price), tightest(side, trade.stop, trade.widest_stop)
     paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))

@@ -17,24 +17,29 @@ from quorum.schemas.events.execution import Trail
 
 
 def follows_ticks(desk: Desk) -> bool:
-    """Return whether the prices between two closes count."""
+    """Return whether trailing stops and other exit rules react to every tick, and not only to the closes of bars."""
     return desk.book.exits.follow == "ticks"
 
 
 def last_price(desk: Desk, holding: Holding, trade: Trade) -> float | None:
-    """Return the newest price that counts; None if there has been none since the position opened, or since a split."""
+    """Return the latest price for exit rules: the last close, or the last tick with `exits.follow: ticks`.
+
+    Return None if there has been no such price since the position opened, or since a split.
+    """
     market = holding.market
     price, at = (market.price, market.priced_at) if follows_ticks(desk) else (market.close, market.closed_at)
     return price if at >= trade.opened_at and at > market.actions.get("split", 0) else None
 
 
 def best_price(desk: Desk, holding: Holding, trade: Trade) -> float | None:
-    """Return the best price that counts since the stop has last followed one; None if there is none."""
+    """Return the most favorable price since the trailing stop was last updated, or None if there has been none."""
     return _better(trade.side, trade.best_price, last_price(desk, holding, trade))
 
 
 def note_price(desk: Desk, holding: Holding, trade: Trade) -> None:
-    """Remember the best price of the last market event, in case the next decision comes only after a worse one."""
+    """Record the most favorable price of the latest market event, so that the trailing stop's next update cannot miss
+    it.
+    """
     trade.best_price, row = best_price(desk, holding, trade), holding.market.row
     if follows_ticks(desk) and row and row[0] == BAR:
         _, _, _, ended_at, _, (_, high, low, _, _, length_ns), _, _ = row
@@ -48,7 +53,7 @@ def _better(side: int, one: float | None, other: float | None) -> float | None:
 
 
 def watch_gain(desk: Desk, holding: Holding, side: int, level: float) -> None:
-    """Ask for a decision once a price that counts may have moved beyond a level, in favor of a side."""
+    """Arrange for the exit rules to run again when the price passes `level` in the position's favor."""
     market = holding.market
     if not follows_ticks(desk) and side * market.price > side * level:
         watch_next_close(holding)  # only a tick is beyond it, and so will be many more
@@ -61,12 +66,14 @@ def watch_gain(desk: Desk, holding: Holding, side: int, level: float) -> None:
 
 
 def watch_next_close(holding: Holding) -> None:
-    """Ask for a decision once the next bar has closed."""
+    """Arrange for an instrument's exits and orders to be evaluated again when its next bar closes."""
     holding.wake_bar = min(holding.wake_bar, holding.market.bars + 1)
 
 
 def trails_of(desk: Desk, holding: Holding, rules_pct: float | None, atr: Decimal) -> tuple[Trail, ...]:
-    """Return how a stop follows ticks: by the rule's `trail_pct`, and by the book's `exits` at this ATR."""
+    """Return the trailing distances of a stop that follows ticks, from the rule's `trail_pct` and the
+    `exits` settings.
+    """
     settings, tick = desk.book.exits, holding.instrument.at(desk.now).tick_size
     distance, gain = (
         plain(to_tick(exact(atrs) * atr, tick)) if atrs and atr else None

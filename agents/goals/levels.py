@@ -19,14 +19,17 @@ _NONE = Levels()
 
 
 def tightest(side: int, one: Decimal | None, other: Decimal | None) -> Decimal | None:
-    """Return the stop that a position on this side meets first."""
+    """Return the tighter of two stop prices: the higher for a long position, the lower for a short. None is ignored."""
     if one is None or other is None:
         return one or other
     return one if (one > other) == (side > 0) else other
 
 
 def price_of(trigger: Trigger | None, fill: Decimal, way: int) -> Decimal | None:
-    """Return where a level lies for an entry at this price. It lies above the entry (`way` 1) or below it (-1)."""
+    """Convert a stop or a take-profit to a price.
+
+    A distance is added to the fill price (`way` 1) or subtracted (-1).
+    """
     return (trigger.price or fill + way * (trigger.distance or ZERO)) if trigger else None
 
 
@@ -34,9 +37,10 @@ def price_of(trigger: Trigger | None, fill: Decimal, way: int) -> Decimal | None
 
 
 def set_own_levels(desk: Desk, holding: Holding, leg: SizedLeg, price: Decimal) -> None:
-    """Set the price at which an entry is expected to fill, and the levels that it would open a position with.
+    """Set an entry's expected fill price, and the stop and take-profit that it would have as a new position.
 
-    Of several stops, the nearest counts. A resting entry that is firm keeps all these, so that its order can stay.
+    Of several stops, the nearest is used. An approved resting entry keeps its values, so its order need not be
+    replaced.
     """
     goal, side = holding.goal, leg.side
     if leg.is_firm and leg.price and leg is not goal.now:
@@ -83,7 +87,7 @@ def _own_take_profit(
 
 
 def atr_distance(holding: Holding, atrs: float, tick: Decimal | None) -> Decimal:
-    """Return so many average true ranges, in whole ticks."""
+    """Convert a multiple of the average true range to a price distance, rounded to whole ticks."""
     return plain(to_tick(exact(max(atrs * holding.market.atr, MIN_DISTANCE * abs(holding.market.price))), tick))
 
 
@@ -97,10 +101,11 @@ def _nearer(leg: SizedLeg, stop: Trigger | None, other: Trigger) -> Trigger:
 
 
 def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trigger | None]:
-    """Return the stop and the take-profit that an entry is placed with.
+    """Return the stop and the take-profit to place with an entry order.
 
-    An add shares those of its position, so that all parts close together. It keeps its own stop if that is a nearer
-    price, and its own take-profit if that is a price, or if it would fill beyond the position's.
+    An entry that adds to a position uses that position's levels, so that all parts close together. It keeps its own
+    stop if that is a tighter fixed price. It keeps its own take-profit if that is a fixed price, or if the entry would
+    fill beyond the position's take-profit.
     """
     side, trade, goal = leg.side, holding.trade, holding.goal
     if trade and trade.side == side and not trade.ended_by:
@@ -124,9 +129,9 @@ def protection_of(holding: Holding, leg: SizedLeg) -> tuple[Trigger | None, Trig
 
 
 def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
-    """Apply the goal's new levels to a position, trail its stop, and return where the stop should now be.
+    """Return the price at which a position's stop should now be, after applying new levels and trailing.
 
-    A stop entry on the other side reverses the position, so the stop is no farther away than its trigger.
+    If a stop entry in the opposite direction would reverse the position, the stop is no farther away than its trigger.
     """
     goal, side = holding.goal, trade.side
     if goal.new_levels:
@@ -143,14 +148,14 @@ def wanted_stop(desk: Desk, holding: Holding, trade: Trade) -> Decimal | None:
 
 
 def move_stop(trade: Trade, stop: Decimal | None) -> None:
-    """Put a stop in force. A wider one also applies to the adds that had their own."""
+    """Set a position's stop price. If the stop is widened, it also replaces the separate stops of later entries."""
     if tightest(trade.side, trade.stop, stop) != stop:
         trade.stops = {}
     trade.stop = stop
 
 
 def keep_stop(trade: Trade) -> None:
-    """Settle for the stop in force, after risk has refused a wider one."""
+    """Keep a position's current stop, after the risk checks have refused the wider stop that was requested."""
     trade.stated_stop = trade.stop
 
 
@@ -185,7 +190,9 @@ def _trail(desk: Desk, holding: Holding, trade: Trade) -> None:
 
 
 def point_out_waiting_stop(desk: Desk, holding: Holding, trade: Trade) -> None:
-    """Alert once if a position's only stop is that of a leg which is not reached. It may have been meant for now."""
+    """Alert once if a position has no stop because the strategy put its stop only on an order that has
+    not filled yet.
+    """
     goal, signal = holding.goal, holding.lead.signal
     waiting = (leg.levels for leg in (*goal.adds, *goal.trims) if leg.levels and leg.size and leg.side == trade.side)
     if not signal.was_told_of_stop and any(each.stop or each.stop_pct for each in waiting):

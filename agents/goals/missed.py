@@ -1,6 +1,6 @@
-"""Tells the operator of a live book about each position that was wanted at the market and never opened.
+"""Alerts the operator when a live strategy wanted to enter at the market, but the position was never opened.
 
-An entry that is merely late is not missed: its goal stands, and the book keeps trying.
+An entry that is still being retried does not count as missed.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ MISSED = "an entry was missed"
 
 
 def would_open(desk: Desk, holding: Holding, side: int) -> bool:
-    """Return whether a live book has nothing on a side, although neither the vote nor its operator is against it."""
+    """Return whether a live book has no position or entry on a side, although no vote or operator forbids one."""
     if not desk.began_at or holding.reach(side) or (side < 0 and not holding.is_shortable):
         return False
     constraints = (desk.breakers.constraints | holding.constraints).values()
@@ -21,14 +21,14 @@ def would_open(desk: Desk, holding: Holding, side: int) -> bool:
 
 
 def report_unreached(desk: Desk, holding: Holding, why: str) -> None:
-    """Alert if the goal, which is about to be dropped, still lacks its first fill at the market."""
+    """Alert about a missed trade if a wanted market entry is being dropped before any of it has filled."""
     leg = holding.goal.now
     if leg and not (leg.has_filled or holding.goal.most or holding.goal.request):
         report(desk, holding, leg.side, why)
 
 
 def report(desk: Desk, holding: Holding, side: int, why: str) -> None:
-    """Alert that the book has not opened a side. `why` says what has ended the attempt."""
+    """Alert that a wanted long or short position was never opened. `why` says what ended the attempt."""
     if would_open(desk, holding, side):
         held_back = f" It was held back by: {', '.join(holding.wait.reasons)}." if holding.wait else ""
         text = f"{MISSED}. The book was to go {'long' if side > 0 else 'short'}, but {why}.{held_back}"

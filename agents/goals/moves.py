@@ -33,7 +33,7 @@ UNMEASURED_STEP = Decimal("0.001")
 
 
 class OpenPosition(NamedTuple):
-    """A position as it is now."""
+    """What an exit rule receives: an open position with its current price, stop and settings."""
 
     position: Managed
     instrument: Instrument
@@ -84,7 +84,7 @@ class OpenPosition(NamedTuple):
 
 
 class Tighten(NamedTuple):
-    """Move the stop, unless it is tighter already."""
+    """An exit rule's request to move the stop once a price is reached. It is ignored if the stop is already tighter."""
 
     at_or_above: Decimal
     stop: Decimal
@@ -92,9 +92,9 @@ class Tighten(NamedTuple):
 
 
 class Reduce(NamedTuple):
-    """Reduce the position to `keep`. No `Add` follows a reduction.
+    """An exit rule's request to reduce the position to the quantity `keep`. After that, the position is never added to.
 
-    It waits while the part to close, or the rest, would be too small to trade.
+    The request waits while the part to close, or the rest, would be too small to trade.
     """
 
     at_or_above: Decimal
@@ -106,7 +106,7 @@ class Reduce(NamedTuple):
 
 
 class Add(NamedTuple):
-    """Add a fraction of the first entry."""
+    """An exit rule's request to enlarge the position by a fraction of its first entry, once a price is reached."""
 
     at_or_above: Decimal
     fraction: Decimal
@@ -114,7 +114,10 @@ class Add(NamedTuple):
 
 
 class Close(NamedTuple):
-    """Close the position at a price, or when the time is `due`, in ns. Its side then waits for a new signal."""
+    """An exit rule's request to close the position at a price, or at the time `due` in ns.
+
+    Re-entry needs a new signal.
+    """
 
     at_or_above: Decimal
     """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
@@ -157,7 +160,10 @@ def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
 
 
 def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
-    """Close parts at certain gains. A part includes the earlier ones that the price has jumped over."""
+    """Scale out of a position at each configured gain.
+
+    If the price jumps over several levels, their parts close together.
+    """
     position, percent = current.position, ZERO
 
     def take(atrs: float, quantity: Decimal) -> Reduce:
@@ -171,6 +177,6 @@ def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Itera
 
 
 def add_on_gain(current: OpenPosition, gain: float) -> Iterator[Move]:
-    """Add after each further gain."""
+    """Add to a winning position (pyramid) each time that the price has gained another `gain` average true ranges."""
     trigger = current.position.added_at + current.atrs(gain) if current.position.atr else NO_PRICE
     yield Add(trigger, exact(current.settings.add_pct) / 100, "the price has moved in its favor")

@@ -1,4 +1,7 @@
-"""Removes from a goal what fills, time and refusals have settled. The position alone could not tell that later."""
+"""Updates an instrument's goal (its wanted position and orders) as orders fill, expire or are refused.
+
+This must be recorded as it happens: a flat position alone does not show whether it was stopped out or never entered.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ _IN_WORDS: dict[Why, str] = {
 
 
 def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
-    """Want nothing more on one side until the next target. A stop entry on the other side goes on."""
+    """Stop wanting a long or a short position until the strategy's next target. An opposite stop entry stays active."""
     goal, trade = holding.goal, holding.trade
     if goal.side == side and why in ("passed", "time limit"):
         missed.report_unreached(desk, holding, _IN_WORDS[why])
@@ -55,7 +58,9 @@ def give_up(desk: Desk, holding: Holding, side: int, why: Why) -> None:
 
 
 def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
-    """Record that the book no longer follows the strategy's target on one side."""
+    """Mark the strategy's long or short signal as used up, as after a stop, so that it does not open the position
+    again.
+    """
     holding.ending, name = Ending(desk.seq, side, why, desk.now), holding.lead.name
     stated, goal = holding.lead.signal.stated, holding.goal
     auctions.drop_side(desk, holding, side)
@@ -69,7 +74,10 @@ def end_signal(desk: Desk, holding: Holding, side: int, why: Why) -> None:
 
 
 def drop_entries(holding: Holding) -> None:
-    """Keep what is held, and enter nothing more until the next target, even if that is the same."""
+    """Drop all unfilled entries and keep the position.
+
+    The next target can enter again, even if it repeats the last one.
+    """
     goal = holding.goal
     if goal.entries and holding.held(goal.side) <= goal.most:  # a fill that outruns its cancel stays, too
         goal.most = max(goal.most, min(holding.reach(goal.side), max(leg.quantity for leg in goal.entries)))
@@ -78,7 +86,10 @@ def drop_entries(holding: Holding) -> None:
 
 
 def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") -> None:
-    """Drop an entry for good, with those above it. If it was to open the position, that ends its side."""
+    """Drop an entry permanently, with the larger steps of its ladder.
+
+    If nothing is held yet, give up that whole direction.
+    """
     goal, trade = holding.goal, holding.trade
     if trade and trade.side != leg.side:  # a reversal that may not enter still leaves at its trigger
         trade.stated_stop = tightest(trade.side, trade.stated_stop, leg.trigger)
@@ -94,25 +105,28 @@ def drop_leg(desk: Desk, holding: Holding, leg: SizedLeg, why: Why = "refused") 
 
 
 def decline_leg(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
-    """Drop an entry that was not confirmed. If it was an add by `exits`, the position gets no further adds."""
+    """Drop an entry that a person did not confirm. If it was an automatic add to a winner, make no more such adds."""
     if leg.extra and holding.trade and holding.trade.managed:
         holding.trade.managed.may_add = False
     drop_leg(desk, holding, leg)
 
 
 def is_tried_once(holding: Holding, leg: SizedLeg) -> bool:
-    """Return whether an entry is dropped if it fails. An operator's trade and an add on a gain are for their moment."""
+    """Return whether an entry is dropped, and not retried, if it fails.
+
+    That holds for manual trades and adds to a winner.
+    """
     return bool(leg.extra or holding.goal.request)
 
 
 def give_up_all(desk: Desk, holding: Holding, why: Why) -> None:
-    """Want nothing more on either side until the next target."""
+    """Stop wanting any position, long or short, until the strategy's next target."""
     for side in 1, -1:
         give_up(desk, holding, side, why)
 
 
 def pass_time(desk: Desk, holding: Holding) -> None:
-    """End a goal at its time limit, or schedule a clock tick for that."""
+    """Drop expired entries and end a wanted position at its time limit, or set a timer if that time is still ahead."""
     if holding.goal.lapses_at <= desk.now:
         drop_entries(holding)
     desk.wake(holding.goal.lapses_at, holding)
@@ -126,7 +140,10 @@ def pass_time(desk: Desk, holding: Holding) -> None:
 
 
 def settle_for(holding: Holding, leg: SizedLeg, quantity: Decimal) -> None:
-    """Make a leg firm at this position. A cut is final, or every new price would trade a little more."""
+    """Fix an entry's size at the position that risk has approved.
+
+    A reduced size is final. Otherwise each new price could free a little room and cause another small order.
+    """
     cut, leg.quantity, leg.is_firm = leg.quantity - quantity, quantity, True
     for above in holding.goal.adds if cut else ():
         if above.side == leg.side and above.size > leg.size and not above.is_firm:
@@ -134,12 +151,12 @@ def settle_for(holding: Holding, leg: SizedLeg, quantity: Decimal) -> None:
 
 
 def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
-    """Note that an entry has ended unfilled, or in part.
+    """Decide what becomes of the unfilled rest of an entry order that has ended.
 
-    If a limit or the balance has left no room for its rest, it counts as complete. After a halt, and for an entry at
-    the market, what is missing is sized anew, because it may be long until it is placed. But if the price has passed a
-    level of the market entry that was to open a trade, that trade is over, as if it had filled and closed at once.
-    An entry that the account cannot take is dropped.
+    If a limit or the balance left no room for the rest, the entry counts as complete. After a halt, and for a market
+    entry, the rest is sized again before a retry. But if the price has already passed the stop or take-profit of an
+    opening market entry, the trade is over, as if it had filled and closed at once. An entry that the account cannot
+    take is dropped.
     """
     goal, terms, trade = holding.goal, entry.terms, holding.trade
     if goal.side != terms.side and not (entry.has_filled or terms.limit or terms.trigger):
@@ -165,7 +182,7 @@ def follow_end(desk: Desk, holding: Holding, entry: Order, reason: str) -> None:
 
 
 def size_again(holding: Holding) -> None:
-    """Let the entries that have not filled be sized anew."""
+    """Discard the approved sizes of unfilled entries, so that they are computed again at current prices."""
     goal = holding.goal
     goal.sized_at = 0
     for leg in (goal.now, *goal.adds):
@@ -174,7 +191,11 @@ def size_again(holding: Holding) -> None:
 
 
 def follow_adjustment(desk: Desk, holding: Holding, before: Decimal) -> None:
-    """Do not buy back what a fee in the traded coin, dust, a write-off or someone else has taken."""
+    """Lower the wanted quantity after a position has shrunk without our order, so that the difference is not bought
+    back.
+
+    Causes are a fee paid in the traded coin, a write-off, and a trade by someone else.
+    """
     side, goal = 1 if before > ZERO else -1, holding.goal
     if not holding.held(side):
         give_up(desk, holding, side, "closed")
@@ -198,7 +219,10 @@ def follow_cash_out(desk: Desk, holding: Holding, side: int) -> None:
 
 
 def follow_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None, before: Decimal) -> None:
-    """Bring the goal and the trade up to date with a fill that has been booked. `before` is the earlier position."""
+    """Update the wanted position and the current round trip after a fill.
+
+    `before` is the signed position before the fill.
+    """
     side = 1 if fill.side == "buy" else -1
     if before * side < ZERO and order is None and holding.held(-side):  # the rest stays, with its stop
         follow_adjustment(desk, holding, before)

@@ -1,4 +1,4 @@
-"""Carries a goal over to other prices and quantities: to new shares after a split, or to the next futures contract."""
+"""Converts a wanted position's prices and quantities after a split, or when it rolls to the next futures contract."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ Restate = Callable[[Decimal], Decimal]
 
 
 def split_trigger(trigger: Trigger | None, split: ActionApplied) -> Trigger | None:
-    """Return a stop or a take-profit per new share."""
+    """Return a stop or a take-profit with its price or distance adjusted for a split."""
     return trigger and Trigger(new_level(trigger.price, split), new_level(trigger.distance, split), trigger.percent)
 
 
 def split_goal(desk: Desk, holding: Holding, split: ActionApplied) -> None:
-    """Restate a goal in new shares."""
+    """Adjust the prices and quantities of an instrument's wanted position for a split."""
     _restate(
         desk,
         holding,
@@ -41,13 +41,13 @@ def split_goal(desk: Desk, holding: Holding, split: ActionApplied) -> None:
 
 
 def move_to_listing(old: Holding, new: Holding) -> None:
-    """Hand the goal of a routed symbol to another of its listings."""
+    """Move a wanted position to another venue's listing of the same asset, when orders are routed there."""
     new.goal, new.ending, old.goal = old.goal, old.ending, Goal()
     old.lead.routed_to, new.goal.sized_at = old.listings.index(new), 0
 
 
 def round_legs(desk: Desk, holding: Holding) -> None:
-    """Put the prices that a goal waits for on a new tick size. None becomes easier to reach."""
+    """Round the limits and triggers of wanted orders to a new tick size, always away from the market."""
     goal, tick = holding.goal, holding.instrument.at(desk.now).tick_size
     for leg in (*goal.adds, *goal.reached):
         leg.limit, leg.trigger = level_on_tick(leg.limit, tick, -leg.side), level_on_tick(leg.trigger, tick, leg.side)
@@ -56,21 +56,23 @@ def round_legs(desk: Desk, holding: Holding) -> None:
 
 
 def begin_roll(holding: Holding) -> None:
-    """Remember the position in a future that is about to be closed for its expiry."""
+    """Record a futures position's quantity and entry price before it is closed, so that it can be reopened in the next
+    contract.
+    """
     trade = holding.trade
     if trade and not (trade.rolled or trade.ended_by):
         trade.rolled = holding.held(trade.side), holding.entry_price()
 
 
 def spread_of(old: Holding, new: Holding) -> float:
-    """Return how much more the next contract costs: at the last common time, or else at the last prices."""
+    """Return the next futures contract's price minus the expiring one's, from simultaneous prices if there are any."""
     if old.market.spread is not None:
         return old.market.spread
     return new.market.price - old.market.price if old.market.price and new.market.price else 0.0
 
 
 def finish_roll(desk: Desk, old: Holding, new: Holding) -> None:
-    """Hand the goal and the trade of a future that has been closed to the next contract."""
+    """Transfer the wanted position and the round trip from a closed, expiring future to the next contract."""
     if old.goal.request:  # a manual position ends with its contract
         old.goal = Goal(cause=old.goal.cause, author="operator")
     goal, (size, quantity) = old.goal, kept(old, old.goal.side)

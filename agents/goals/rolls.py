@@ -1,4 +1,4 @@
-"""Moves a goal from a future that is about to expire to the next contract."""
+"""Rolls a position from a future that is about to expire into the next contract."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from quorum.schemas.base import NS_PER_MIN
 
 
 def roll(desk: Desk, future: Holding) -> None:
-    """Remember the position in a future that is closed for its expiry, and then go on in the next contract."""
+    """Advance a futures roll: record the expiring position, and once it is closed, continue it in the next contract."""
     successor = desk.holdings.get(future.instrument.roll_to)
     if not (successor and timetable.EXPIRING in future.constraints and timetable.NOT_CURRENT in successor.constraints):
         return
@@ -27,7 +27,7 @@ def roll(desk: Desk, future: Holding) -> None:
 
 
 def end_if_over(desk: Desk, holding: Holding, trade: Trade) -> None:
-    """End a trade that reaches its time limit, stop or take-profit between two contracts, where no order watches it."""
+    """Abandon a futures roll if the time limit, stop or take-profit is reached before the next contract is entered."""
     if minutes := desk.book.exits.max_hold_min:
         if (due := holding.clock.after(trade.opened_at, minutes * NS_PER_MIN)) <= desk.now:
             give_up(desk, holding, trade.side, "time limit")

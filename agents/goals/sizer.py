@@ -38,24 +38,28 @@ _FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
 
 
 def largest_size(limits: RiskSettings) -> int:
-    """Return how many full positions a strategy may ask for. It cannot exceed a size that the book states."""
+    """Return the largest multiple of a full position that a strategy may ask for: 1 if the book sets its own order
+    size.
+    """
     states_size = limits.order_pct or limits.order_quantity or limits.sizing != "fixed_fraction"
     return 1 if states_size else MAX_LEVERAGE
 
 
 def whole_lots(holding: Holding, quantity: Decimal) -> Decimal:
-    """Round down a quantity that was computed from a float. A third of three contracts is one, whatever that says."""
+    """Round a quantity down to whole lots, ignoring float error: a third of three contracts is 1, and not 0."""
     return floor_to_step(_FLOAT_DIGITS.plus(quantity), holding.instrument.lot_size)
 
 
 def is_too_small(holding: Holding, quantity: Decimal, price: Decimal) -> bool:
-    """Return whether the venue would refuse an order."""
+    """Return whether an order is below the venue's minimum quantity or minimum notional."""
     instrument = holding.instrument
     return quantity < instrument.lot_size or quantity * abs(price) * instrument.multiplier < instrument.min_notional
 
 
 def kept(holding: Holding, side: int) -> tuple[float, Decimal]:
-    """Return the size and the quantity of the position on a side, or zeros if it has none or is being stopped out."""
+    """Return the position on one side, as the strategy's size and as a quantity; zeros if it is flat or being stopped
+    out.
+    """
     trade = holding.trade
     if trade is None or trade.side != side or trade.ended_by:
         return 0.0, ZERO
@@ -63,7 +67,7 @@ def kept(holding: Holding, side: int) -> tuple[float, Decimal]:
 
 
 def size_entries(desk: Desk, holding: Holding, equity: Decimal) -> Denial | None:
-    """Size the entries that are not firm yet, at the present prices. Return why that is impossible, if it is."""
+    """Compute the quantities of entries that are not yet approved, at current prices. Return a denial if that fails."""
     goal, price, denial = holding.goal, exact(holding.market.price), None
     below: dict[int, tuple[float, Decimal]] = {}
     for leg in goal.entries:

@@ -1,6 +1,6 @@
-"""Prices an entry at the market in the book's `execution.style`: as a limit order, and what is left of it later.
+"""Works a market entry as a series of limit orders, as the setting `execution.style` prescribes.
 
-Each order is an ordinary entry with its own approval and stop. The next is sent only once the venue has ended the last.
+Each order is an ordinary entry with its own risk approval and stop. The next is sent only once the last has ended.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def _step(desk: Desk, holding: Holding, schedule: Schedule) -> int:
 
 
 def start_of(desk: Desk, holding: Holding, schedule: Schedule, step: int) -> int:
-    """Return when an interval begins."""
+    """Return the time, in ns, at which step number `step` begins for an entry that is worked in timed steps."""
     return holding.clock.after(schedule.began_at, step * _step_ns(desk))
 
 
@@ -65,12 +65,12 @@ def _give_up(desk: Desk, holding: Holding, leg: SizedLeg) -> None:
 
 
 def begin_again(holding: Holding, leg: SizedLeg) -> None:
-    """Let an entry be sized anew, and start from its first interval."""
+    """Restart an entry that is worked as a series of limit orders: size it again, and begin with the first step."""
     leg.schedule, leg.is_firm, holding.goal.sized_at = None, False, 0
 
 
 def note_order(desk: Desk, holding: Holding, entry: Missing, quantity: Decimal, max_notional: Decimal) -> Schedule:
-    """Note that an order is sent for an entry."""
+    """Record that the next order of an entry worked in timed steps is being sent, and return the entry's schedule."""
     leg, position = entry.leg, holding.held(entry.leg.side) + quantity
     schedule = leg.schedule = leg.schedule or Schedule(desk.now, exact(holding.market.price), max_notional, position)
     schedule.step, schedule.has_crossed = _step(desk, holding, schedule), entry.limit is None

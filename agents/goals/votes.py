@@ -28,13 +28,19 @@ def vote_on(desk: Desk, holding: Holding) -> ConsensusReached | None:
 
 
 def backing(desk: Desk, holding: Holding, side: int) -> ConsensusReached | None:
-    """Return the vote for a side, if it has a say in the size and the levels of an entry."""
+    """Return the models' current vote if it supports this direction and may affect the entry's size and stop; else
+    None.
+    """
     vote, goal = vote_on(desk, holding), holding.goal
     return vote if vote and SIDES[vote.action] == side and goal.unit == "fraction" and not goal.request else None
 
 
 def conviction(desk: Desk, holding: Holding, side: int) -> float:
-    """Return 1 if no models are asked, 0.5 without their vote, else its confidence times its size hint."""
+    """Return the factor from 0 to 1 for sizing an entry by the models' vote: its confidence times its size hint.
+
+    The factor is 0.5 without a supporting vote. It is 1 for a book without models, a manual trade or a portfolio
+    weight.
+    """
     if not desk.book.analysts.models or holding.goal.request or holding.goal.unit == "weight":
         return 1.0
     vote = backing(desk, holding, side)
@@ -46,19 +52,22 @@ def _decides(desk: Desk) -> bool:
 
 
 def vetoes(desk: Desk, holding: Holding, side: int) -> bool:
-    """Return whether the vote ends the entries on a side, even those that are working."""
+    """Return whether the models' vote forbids entries in this direction, which also cancels open entry orders."""
     if not (vote := vote_on(desk, holding)) or holding.goal.request:
         return False
     return SIDES[vote.action] == -side or (vote.action == "HOLD" and desk.book.strategy.hold_exits and _decides(desk))
 
 
 def closes(desk: Desk, holding: Holding, side: int) -> bool:
-    """Return whether the vote closes a position on a side."""
+    """Return whether the models' vote requires closing a long (`side` 1) or a short (-1) position."""
     return _decides(desk) and holding.goal.unit == "fraction" and vetoes(desk, holding, side)
 
 
 def allows_entry(desk: Desk, holding: Holding, side: int) -> bool:
-    """Return whether the vote lets the book have more of a side. A position that is being rolled counts as held."""
+    """Return whether the models' vote permits an entry in this direction.
+
+    A futures roll needs no new supporting vote.
+    """
     if not _decides(desk) or holding.goal.request or (holding.trade and holding.trade.rolled):
         return not vetoes(desk, holding, side)
     vote = vote_on(desk, holding)
@@ -74,7 +83,9 @@ def _stale_at(desk: Desk, lead: Holding) -> int:
 
 
 def question_before_open(desk: Desk, holding: Holding) -> int:
-    """Return the time of the question that an entry waits for while its market is closed; 0 if there is none."""
+    """Return when the models will be asked before the market opens, if an entry should wait for that
+    vote; otherwise 0.
+    """
     lead = holding.lead
     schedule = desk.voting.questions.schedules.get(lead.instrument.calendar)
     if not (schedule and lead.calendar and _waits(desk, holding)):
@@ -84,9 +95,9 @@ def question_before_open(desk: Desk, holding: Holding) -> int:
 
 
 def awaited_until(desk: Desk, holding: Holding) -> int:
-    """Return until when an entry at the market waits for the vote on its bar; 0 if it does not.
+    """Return until when a market entry waits for the models' pending vote, in ns; 0 if it does not wait.
 
-    A veto would come too late to cancel it. It waits no longer than its price stays fresh.
+    Once sent, a market order would fill before a veto could cancel it. The wait ends before the last price goes stale.
     """
     schedule = desk.voting.questions.schedules.get(holding.lead.instrument.calendar)
     if not (schedule and _waits(desk, holding)):

@@ -21,10 +21,10 @@ FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 1, 2, 3, 4
 
 @lru_cache(256)
 def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) -> tuple[int, int]:
-    """Return the start and the end of the bar that a part belongs to, or zeros if it belongs to none.
+    """Return the start and end of the bar that a tick or a shorter bar belongs to, or zeros if it belongs to none.
 
-    The part begins at `at` and lasts `part_s`. A bar of a day or more starts at its first date, and has only what lies
-    in a session. Shorter bars between two sessions follow the clock.
+    The input begins at `at` and lasts `part_s` seconds. A daily or longer bar starts at its first date, and includes
+    only trading sessions. Intraday bars outside the sessions are aligned to the clock.
     """
     if calendar is None or length_s >= DAY_S:
         start, end = periods.period_of(periods.periods_of((calendar,), length_s).sessions, at, part_s, length_s)
@@ -41,16 +41,18 @@ def period_of(calendar: Calendar | None, at: int, part_s: int, length_s: int) ->
 
 @lru_cache(256)
 def date_of(calendar: Calendar, at: int, length_s: int) -> int:
-    """Return the date of a bar of a day or more, which a feed may have timed by its local midnight or its close."""
+    """Return the trading date of a daily or longer bar, whether its feed stamped it with local midnight or with the
+    close.
+    """
     return int(periods.date_of(periods.periods_of((calendar,), length_s).sessions, at, length_s))
 
 
 def extend(
     forming: Candle | None, part: Candle, calendar: Calendar | None, length_s: int, closed: list[Candle]
 ) -> Candle | None:
-    """Add a part to the forming bar. Append the bars that this completes to `closed`, and return the one now forming.
+    """Merge a tick or a shorter bar into the bar being built, and return the bar that is unfinished afterwards.
 
-    A tick is a part that ends when it starts, so only the next bar's first tick completes its bar.
+    Completed bars are appended to `closed`. A bar built from ticks is completed only by the next bar's first tick.
     """
     start, end = period_of(calendar, part.start, part.end - part.start or 1, length_s)
     if not end:
@@ -70,7 +72,7 @@ def extend(
 
 
 def add_part(market: Market, part: Candle, source: int, calendar: Calendar | None, bar_s: int) -> list[Candle]:
-    """Return the bars of the book's length that a tick or a bar of another length closes."""
+    """Aggregate a tick or a bar into bars of the book's own length, and return those that it completes."""
     if source == FROM_SHORTER_BARS:
         if bar_s % (part.end - part.start) or part.start < market.parts_until:
             return []

@@ -48,7 +48,10 @@ def count_bar(desk: Desk, market: Market, bar: Candle | Bar) -> None:
 
 
 def swings(market: Market, price: float) -> tuple[float, float]:
-    """Return the largest rise and fall, as fractions: from `swing_from` to an extreme, or from there to `price`."""
+    """Return the largest recent rise and fall of the price, as fractions.
+
+    Each is measured from the period's first price to its high or low, or from that extreme to `price`.
+    """
     start, high, low = market.swing_from, market.swing_high, market.swing_low
     if low <= 0.0:
         return 0.0, 0.0
@@ -78,7 +81,10 @@ def _measure(market: Market, bar: Candle | Bar, count: int, periods: FeatureSett
 
 
 def learn(desk: Desk, market: Market, bars: Iterable[Candle]) -> None:
-    """Build the indicators anew from past bars. The last price does not change, so no order can rest on them."""
+    """Recompute the built-in indicators from warm-up bars.
+
+    The last price is left alone, so no order uses an old price.
+    """
     scale(market, 0.0)
     market.bars, market.closed_at, market.variance, market.usual_variance = 0, 0, 0.0, 0.0
     for bar in bars:

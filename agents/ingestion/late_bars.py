@@ -1,7 +1,7 @@
-"""Tells whether a moment's bars have all arrived.
+"""Tells whether all bars that end at the same time have arrived.
 
-An archive's bar comes exactly at its end, before the clock tick of that time. A live one comes a little after it. To
-decide as its backtest does, a live book waits for it: for a tenth of a bar, and at most a minute.
+In a backtest, a bar arrives exactly at its end. A live bar arrives a little later. To decide as its backtest does, a
+live book waits for the bar: for a tenth of its length, and at most a minute.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ from quorum.schemas.base import NS_PER_S
 
 
 def is_bar_due(desk: Desk, holding: Holding) -> bool:
-    """Return whether a bar has just ended and is still missing. One that is built from ticks needs the next tick."""
+    """Return whether an instrument's bar has just ended but not yet arrived.
+
+    A bar built from ticks needs one more tick.
+    """
     market, now, calendar = holding.market, desk.now, holding.calendar
     if not market.row or (market.row[0] == BAR and not market.bar_delay):
         return False
@@ -28,10 +31,11 @@ def is_bar_due(desk: Desk, holding: Holding) -> bool:
 
 
 def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
-    """Return whether a live feed owes a bar of one of these instruments: by the clock, or because another has come.
+    """Return whether to wait for a live bar of any of these instruments, because it has ended or its peers have
+    arrived.
 
-    Nobody waits for a feed that has missed the bar before, too, or whose last bar has only just ended. But right after
-    a downtime, every feed gets the time to fetch what it has missed.
+    There is no wait for a feed that also missed the previous bar, or whose last bar has only just ended. Right after a
+    downtime, though, every feed gets time to catch up.
     """
     ended_at, observed_at = desk.live_bar
     if not ended_at:
@@ -52,9 +56,9 @@ def are_bars_due(desk: Desk, instruments: Iterable[str]) -> bool:
 
 
 def are_fills_due(desk: Desk) -> bool:
-    """Return whether a live bar has just come that will fill a market order on one of several positions.
+    """Return whether a paper fill is about to follow the latest live bar, in a book with several positions.
 
-    A paper fill follows the bar that shows it. Until then, equity has only one leg of a new hedge.
+    Until that fill arrives, equity may include only one leg of a new hedge, and should not be checked for losses.
     """
     ended_at, observed_at = desk.live_bar
     if not ended_at or len(desk.active) <= 1:

@@ -20,7 +20,7 @@ SHOWN_SHARE = 0.5
 
 
 def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
-    """Return a move that a text claims while the market is open, and that prices have not shown so far."""
+    """Return the price move that a news item claims, if the market is open and its prices have not shown that move."""
     least_pct = desk.book.text.crash_move_pct
     if least_pct is None or not mentions_move(text):
         return None
@@ -39,12 +39,16 @@ def doubted_move(desk: Desk, event: Event, text: str) -> DoubtedMove | None:
 
 
 def is_priced(desk: Desk, move: DoubtedMove) -> bool:
-    """Return whether the book has seen the prices up to the time of a claim."""
+    """Return whether market prices have arrived up to the time of a news item, so that its claimed move
+    can be checked.
+    """
     return desk.holdings[move.instrument].market.priced_at >= move.claimed_at - FRESH_NS
 
 
 def shown_pct(desk: Desk, move: DoubtedMove) -> float:
-    """Return the largest move in the claimed direction over the last day or two, in percent; 0 or more."""
+    """Return the largest actual price move of the last day or two in the direction that a news item
+    claims, in percent.
+    """
     market = desk.holdings[move.instrument].market
     rise, fall = swings(market, market.price or market.close)
     return 100.0 * (max(rise, market.rise_before) if move.side > 0 else max(fall, market.fall_before))

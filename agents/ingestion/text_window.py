@@ -1,4 +1,4 @@
-"""Keeps the recent texts that have been vetted: their tone, and their wording for questions."""
+"""Stores the recent news and tweets that passed the filters: their sentiment scores, and their text for prompts."""
 
 from __future__ import annotations
 
@@ -35,17 +35,22 @@ def _clocks(desk: Desk) -> list[Clock]:
 
 
 def concerned(desk: Desk, key: str) -> Collection[str]:
-    """Return the instruments that a text's key names by id or base, or else all of them."""
+    """Return the instruments that a news item is about, by the id or base symbol in its key; all, if it names none of
+    them.
+    """
     return desk.derived(_named).get(key) or desk.holdings
 
 
 def is_foreign(desk: Desk, key: str) -> bool:
-    """Return whether a text's key is neither one of the book's instruments nor the market."""
+    """Return whether a news item is about something other than the book's instruments or the market as a whole."""
     return key != MARKET and key not in desk.derived(_named)
 
 
 def unread_min(desk: Desk) -> int:
-    """Return how long a text waits for its first question, in trading minutes. It outlasts one that is missed."""
+    """Return how long a news item is kept for the models to read, in trading minutes.
+
+    This allows for one missed question.
+    """
     return max(desk.book.text.window_min, 2 * desk.book.analysts.every_min)
 
 
@@ -55,7 +60,7 @@ def _is_too_old(desk: Desk, observed_at: int, minutes: int) -> bool:
 
 
 def keep_wording(desk: Desk, event: Event, source: str, text: str) -> None:
-    """Keep a text, so that questions can quote it once it is vetted."""
+    """Store the wording of a news item or a tweet, so that prompts can quote it once it has passed the filters."""
     texts = desk.texts.quoted
     while texts and _is_too_old(desk, texts[0].observed_at, unread_min(desk)):
         texts.pop(0)
@@ -82,12 +87,12 @@ def _mark_unread(desk: Desk, seen: SeenText) -> None:
 
 
 def mark_read(desk: Desk, instrument: str) -> None:
-    """Note that a question about an instrument has shown or counted all texts so far."""
+    """Mark all news so far about an instrument as seen by the models, so that the next prompt can tell which is new."""
     desk.texts.bookmarks[instrument] = Bookmark(desk.texts.numbered)
 
 
 def include(desk: Desk, event: NewsVetted) -> None:
-    """Count a vetted text towards the tone, and quote it from now on."""
+    """Add a news item or a tweet that passed the filters to the sentiment average, and allow prompts to quote it."""
     tones, weight = desk.texts.tones, desk.book.text.source_weights.get(event.source.casefold(), 1.0)
     tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
     while tones and (_is_too_old(desk, tones[0].observed_at, desk.book.text.window_min) or len(tones) > MAX_TEXTS):
@@ -117,7 +122,7 @@ def _story_of(desk: Desk, new: SeenText) -> int:
 
 
 def exclude(desk: Desk, entry: ComparedText) -> None:
-    """Undo `include` for a text that was vetted when it came."""
+    """Remove a news item or a tweet from the sentiment average and from prompts, after it was first accepted."""
     tones, own = desk.texts.tones, (entry.observed_at, entry.key, entry.sentiment)
     if found := next((each for each in tones if (each.observed_at, each.key, each.score) == own), None):
         tones.remove(found)
@@ -125,7 +130,7 @@ def exclude(desk: Desk, entry: ComparedText) -> None:
 
 
 def unquote(desk: Desk, text: str) -> None:
-    """Stop quoting the text with this id."""
+    """Keep the news item or tweet with this id out of all later prompts."""
     for seen in desk.texts.quoted:
         if seen.id == text:
             seen.vetted = False

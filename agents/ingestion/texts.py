@@ -37,7 +37,10 @@ CLAIM_SIMILAR_PCT = 30
 
 
 def vet(desk: Desk, event: TweetPosted | NewsPublished) -> list[NewsVetted]:
-    """Decide on a text. Return its `NewsVetted` if it passes, after those of the waiting texts that it confirms."""
+    """Accept, discard or flag a news item or a tweet.
+
+    If it is accepted, return the `NewsVetted` events of any held items that it confirms, followed by its own.
+    """
     if isinstance(event, TweetPosted):
         source, headline, text = event.author, event.text, event.text
     else:
@@ -61,7 +64,7 @@ def _skeletons(desk: Desk) -> frozenset[str]:
 
 
 def compares(desk: Desk) -> bool:
-    """Return whether texts are compared by more than their words."""
+    """Return whether news items are compared for similarity, and not only for identical wording."""
     text = desk.book.text
     return bool(text.similar_pct or text.corroborate_min or text.meaning_pct)
 
@@ -226,7 +229,7 @@ def _was_worded_before(desk: Desk, fingerprint: str, key: str, now: int) -> bool
 
 
 def recheck(desk: Desk) -> None:
-    """Flag the vetted texts whose claims the prices that have come in since refute."""
+    """Flag accepted news items whose claims about a price move are contradicted by prices that have arrived since."""
     texts = desk.texts
     if not texts.unpriced:
         return
@@ -330,7 +333,10 @@ def _flag(
 
 
 def review(desk: Desk, event: TextAccepted | TextRejected) -> list[NewsVetted]:
-    """Vet or discard a waiting text, as a person has decided. Return its `NewsVetted`, if it has one."""
+    """Accept or discard a flagged news item, as a person has decided.
+
+    Return its `NewsVetted` event if it is accepted.
+    """
     _forget(desk, event.observed_at)
     entry = desk.texts.waiting.pop(event.text, None)
     if entry is None:

@@ -1,4 +1,7 @@
-"""Describes an entry by the conditions that a lesson can name."""
+"""Labels an entry with its market conditions.
+
+A lesson, a learned rule against losing entries, refers to these labels.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from quorum.schemas.events.trades import Situation, TradeClosed
 
 
 def conditions_of(side: str, situation: Situation) -> Conditions:
-    """Return the conditions that hold for an entry."""
+    """Return the labels of the conditions under which an entry is made, for finding kinds of entries that lose."""
     return (
         f"side={side}",
         f"regime={situation.regime}",
@@ -23,6 +26,6 @@ def conditions_of(side: str, situation: Situation) -> Conditions:
 
 
 def case_of(trade: TradeClosed | PastTrade) -> Case:
-    """Return what the search needs of a trade from the log or from the memory."""
+    """Reduce a closed trade to its entry conditions and its result, for the search for losing patterns."""
     closed_at = trade.observed_at if isinstance(trade, TradeClosed) else trade.closed_at
     return Case(trade.opened_at, closed_at, trade.return_pct, conditions_of(trade.side, trade.situation))

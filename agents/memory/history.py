@@ -14,7 +14,7 @@ from quorum.schemas.events.trades import Direction, Situation, TradeClosed
 
 
 class PastTrade(NamedTuple):
-    """What is kept of a `TradeClosed`."""
+    """The compact record of a closed trade that the book keeps, to compare later entries with it."""
 
     number: int
     instrument: str

@@ -1,7 +1,6 @@
-"""Reviews the closed trades, proposes lessons, and keeps those in force for risk to check.
+"""Manages lessons: rules learned from closed trades that block a kind of entry which has lost repeatedly.
 
-A lesson only ever refuses the strategy's entries. It always expires, because the trades that it refuses can no longer
-prove it wrong.
+A lesson can only refuse the strategy's entries. It always expires, because blocked trades cannot prove it wrong.
 """
 
 from __future__ import annotations
@@ -32,7 +31,9 @@ NEW_TRADES_PCT = 10
 
 
 def adapt(desk: Desk, before: Book) -> None:
-    """Allow a search at once under new settings, and cancel a review that they no longer call for."""
+    """Update the schedule of trade reviews after a change of settings: allow one at once, or cancel one no longer
+    wanted.
+    """
     if before.lessons != desk.book.lessons:
         desk.memory.lessons.missing = 0
     if not desk.book.lessons.learn or before.lessons.every_hours != desk.book.lessons.every_hours:
@@ -43,7 +44,7 @@ def adapt(desk: Desk, before: Book) -> None:
 
 
 def cases(desk: Desk) -> list[Case]:
-    """Return the trades that a search reads, oldest first."""
+    """Return the closed trades that are searched for losing patterns, oldest first."""
     closed = history_of(desk)
     return [case_of(closed[index]) for index in range(len(closed))[-desk.book.lessons.window_trades :]]
 
@@ -52,7 +53,7 @@ def cases(desk: Desk) -> list[Case]:
 
 
 def schedule_review(desk: Desk) -> None:
-    """Schedule a review for the end of the current interval."""
+    """Schedule the next search of the closed trades for losing patterns, at the end of the current review interval."""
     state = desk.memory.lessons
     if not desk.book.lessons.learn:
         return
@@ -64,7 +65,9 @@ def schedule_review(desk: Desk) -> None:
 
 
 def pass_time(desk: Desk) -> None:
-    """End the lessons that have expired, and review the trades if that is due."""
+    """Expire old lessons (learned blocks on losing entries), and search the closed trades for new ones
+    if that is due.
+    """
     state = desk.memory.lessons
     for key in [key for key, lesson in state.lessons.items() if lesson.proposal.expires_at <= desk.now]:
         _end(desk, key, "expired")
@@ -122,7 +125,7 @@ def _search(desk: Desk, trades: list[Case]) -> None:
 
 
 def approve(desk: Desk, event: LessonApproved) -> None:
-    """Put a waiting lesson in force."""
+    """Activate a proposed lesson, so that the kind of losing entry that it describes is refused from now on."""
     lesson = desk.memory.lessons.lessons.get(event.lesson)
     if lesson is None or lesson.status != "waiting" or lesson.proposal.expires_at <= desk.now:
         desk.refuse(f"lesson {event.lesson} is in force already, has ended, or is unknown")
@@ -131,7 +134,7 @@ def approve(desk: Desk, event: LessonApproved) -> None:
 
 
 def dismiss(desk: Desk, event: LessonDismissed) -> None:
-    """End a lesson, and keep it from being proposed again."""
+    """Discard a lesson (a learned block on a kind of losing entry), and keep it from being proposed again."""
     lesson = desk.memory.lessons.lessons.get(event.lesson)
     if lesson is None:
         desk.refuse(f"lesson {event.lesson} has ended or is unknown")

@@ -33,7 +33,7 @@ def _history(desk: Desk) -> History:
 
 
 def situation_now(desk: Desk, holding: Holding, side: int) -> Situation:
-    """Return the situation of an entry."""
+    """Describe the current market for a proposed entry, so that it can be compared with past trades."""
     name, market, now = holding.lead.name, holding.lead.market, desk.now
     vote, regime, texts = vote_on(desk, holding), regime_of(market), newest_texts(desk, name)
     return Situation(
@@ -59,7 +59,7 @@ def with_similar_trades(desk: Desk, holding: Holding, price: PricePart) -> Price
 
 
 def is_unfamiliar(desk: Desk, holding: Holding) -> bool:
-    """Return whether the book has nothing to close in an instrument, and too few similar trades to enter it."""
+    """Return whether an instrument has no position, and too few similar past trades for an entry to be allowed."""
     rag = desk.book.rag or RagSettings()
     if _is_gathering(desk, rag) or any(each.reach(1) or each.reach(-1) for each in holding.listings):
         return False
@@ -73,7 +73,10 @@ def _is_gathering(desk: Desk, rag: RagSettings) -> bool:
 
 
 def judge(desk: Desk, holding: Holding, side: int, passed: list[Checked]) -> Denial | None:
-    """Return a denial if the closed trades speak against a new position. Append what was measured to `passed`."""
+    """Return a denial if similar past trades argue against a new position.
+
+    Checks that pass are appended to `passed`.
+    """
     situation = _situation_when_proposed(desk, holding, side)
     if rag := desk.book.rag:
         neighbours = similar(history_of(desk), situation.vector, desk.now, rag)

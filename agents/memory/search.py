@@ -37,7 +37,7 @@ class Case(NamedTuple):
 
 
 class Finding(NamedTuple):
-    """A candidate with its evidence; see `LessonProposed`."""
+    """A set of entry conditions under which trades seem to lose, with its statistics; see `LessonProposed`."""
 
     conditions: Conditions
     samples: tuple[Sample, ...]
@@ -47,7 +47,7 @@ class Finding(NamedTuple):
 
 
 def matches(lesson: Conditions, present: Conditions) -> bool:
-    """Return whether all conditions of a lesson are present."""
+    """Return whether an entry meets all conditions of a lesson, which is a learned pattern of losing entries."""
     return all(each in present for each in lesson)
 
 
@@ -57,9 +57,10 @@ def without(cases: Iterable[Case], lessons: Sequence[Conditions]) -> list[Case]:
 
 
 def search(cases: Sequence[Case], settings: LessonSettings, known: Sequence[Conditions]) -> tuple[int, list[Finding]]:
-    """Return the number of conditions tried, and the candidates. `cases` are in the order in which they closed.
+    """Search closed trades for entry conditions that lose. Return the number of conditions tried, and the findings.
 
-    Trades that a `known` lesson matches are left out, so that the same losses do not come back under another name.
+    `cases` are in the order in which they closed. Trades that a `known` lesson already matches are left out, so that
+    the same losses are not reported again under another name.
     """
     if len(cases) < settings.fewest_trades:
         return 0, []
@@ -88,7 +89,7 @@ def search(cases: Sequence[Case], settings: LessonSettings, known: Sequence[Cond
 
 
 def groups_of(cases: Iterable[Case]) -> dict[Conditions, list[Case]]:
-    """Return the trades under each condition and each pair of conditions."""
+    """Group closed trades by each condition at their entry, and by each pair of conditions."""
     groups: dict[Conditions, list[Case]] = defaultdict(list)
     for case in cases:
         for size in (1, 2):

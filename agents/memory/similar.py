@@ -38,7 +38,7 @@ def similar(closed: History, vector: bytes, now: int, rag: RagSettings) -> tuple
 
 
 def win_rate(neighbours: Sequence[Neighbour], rag: RagSettings) -> float | None:
-    """Return the winners' share of the weight to four places, or None if there are too few trades to judge by."""
+    """Return the weighted win rate of similar past trades, to four decimals, or None if there are too few of them."""
     if len(neighbours) < rag.min_similar_trades:
         return None
     won = fsum(each.weight for each in neighbours if each.return_pct > 0.0)

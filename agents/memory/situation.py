@@ -23,7 +23,10 @@ _JUMP_DEVIATIONS = 2
 
 
 def vector_of(side: int, market: Market, regime: str, tone: tuple[int, float], texts: Sequence[str]) -> bytes:
-    """Return the vector of an entry. `tone` is the number of recent texts and their mean score."""
+    """Encode the market at an entry as a vector, for finding similar trades.
+
+    `tone` is the news count and mean sentiment.
+    """
     price, atr = market.price, market.atr
     values = (
         LIMIT * side,  # so far apart that a long is never similar to a short
@@ -44,7 +47,7 @@ def vector_of(side: int, market: Market, regime: str, tone: tuple[int, float], t
 
 
 def patterns_of(side: int, market: Market) -> tuple[str, ...]:
-    """Return the labels that apply to an entry on this side."""
+    """Return the labels of the market patterns that are present for a long or a short entry."""
     jump = side * _ratio(market.move, sqrt(market.variance))
     applies: dict[Pattern, bool] = {
         "overbought": _strength(market) >= _RSI_70,

@@ -1,4 +1,4 @@
-"""The status of a lesson, and how to read it from a log."""
+"""The status of a lesson (a learned block on a kind of losing entry), and how to read that status from a log."""
 
 from __future__ import annotations
 

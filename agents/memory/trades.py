@@ -23,14 +23,14 @@ MAX_PENDING = 256
 
 
 def show_recalled(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
-    """Log the closed trades by which an entry is judged."""
+    """Log the similar past trades that were used to judge a proposed entry."""
     if rag := desk.book.rag:
         name, found = holding.name, similar_trades(desk, holding, side)
         desk.emit(TradesRecalled, name, proposal, instrument=name, neighbours=found, win_rate=win_rate(found, rag))
 
 
 def note_proposal(desk: Desk, holding: Holding, side: int, proposal: str) -> None:
-    """Keep the situation in which an entry was judged. A person may confirm it much later."""
+    """Store the market conditions at the time an entry is proposed, since a person may confirm it much later."""
     pending = desk.memory.pending
     if proposal not in pending:
         pending[proposal] = Opening(proposal=proposal, situation=situation_now(desk, holding, side))
@@ -39,15 +39,15 @@ def note_proposal(desk: Desk, holding: Holding, side: int, proposal: str) -> Non
 
 
 def note_approval(desk: Desk, holding: Holding, approval: TradeApproved) -> None:
-    """Keep the situation of an entry until it fills."""
+    """Store the market conditions of an approved entry until it fills, for the memory of past trades."""
     note_proposal(desk, holding, SIGN[approval.side], approval.proposal)
     desk.memory.pending[approval.id] = desk.memory.pending.pop(approval.proposal)
 
 
 def note_fill(desk: Desk, holding: Holding, order: str) -> None:
-    """Begin a trade with the first fill of an entry, and follow its cost.
+    """Start recording a trade at its entry's first fill, and update its cost at later fills.
 
-    The late rest of a trade's first entry begins no other: its situation has been counted.
+    A late fill of the same entry order does not start a second record.
     """
     if not ((lot := holding.orders.lots.get(order)) and lot.held):
         return
@@ -58,7 +58,7 @@ def note_fill(desk: Desk, holding: Holding, order: str) -> None:
 
 
 def close(desk: Desk, holding: Holding, side: int, pnl: Decimal) -> None:
-    """Remember how a trade has ended."""
+    """Add a finished round trip and its result to the memory of past trades."""
     if (opening := desk.memory.open.pop(holding.name, None)) is None:
         return
     trade = desk.emit(

@@ -35,10 +35,9 @@ def record_acceptance(desk: Desk, holding: Holding, id: str) -> None:
 
 
 def record_end(desk: Desk, holding: Holding, id: str) -> Order | None:
-    """Note that an order was rejected, canceled or has expired, and return it unless it had ended before.
+    """Record that an order was rejected, canceled or has expired. Return the order, or None if it had ended before.
 
-    An end that the book has not asked for is a refusal. The first is retried at once, and each further one doubles
-    the wait.
+    If the book did not ask for that, the order is retried: first at once, and then with a wait that doubles each time.
     """
     orders = holding.orders
     order = orders.working.pop(id, None) or orders.protective.pop(id, None)
@@ -65,7 +64,9 @@ def record_end(desk: Desk, holding: Holding, id: str) -> Order | None:
 
 
 def is_needed(holding: Holding, order: Order) -> bool:
-    """Return whether an order had something to do. A venue ends one that has nothing left to close."""
+    """Return whether an order still had a purpose: it is an entry, or there is a position or an entry
+    for it to close.
+    """
     if order.protects:
         lot = holding.orders.lots.get(order.protects)
         return bool(lot and lot.held) or order.protects in holding.orders.working
@@ -73,7 +74,9 @@ def is_needed(holding: Holding, order: Order) -> bool:
 
 
 def record_fill(desk: Desk, holding: Holding, fill: OrderFilled, order: Order | None) -> None:
-    """Count a fill that has been booked towards its order, and share the position among the lots."""
+    """Update an order's filled quantity after a fill, and track which entry (lot) each part of the
+    position came from.
+    """
     orders = holding.orders
     if order:
         if order.terms.role == "entry":
@@ -109,7 +112,7 @@ def _fix_levels(desk: Desk, holding: Holding, lot: Lot, fill: OrderFilled) -> No
 
 
 def empty_lots(holding: Holding, first: str = "") -> None:
-    """Take what the position has lost from the lot `first`, and then from the oldest."""
+    """Reduce the quantities held per entry (the lots) to match a smaller position: lot `first`, and then the oldest."""
     lots, position = holding.orders.lots, holding.position.quantity
     surplus: Decimal = -abs(position)
     for lot in lots.values():
@@ -123,7 +126,10 @@ def empty_lots(holding: Holding, first: str = "") -> None:
 
 
 def split_orders(holding: Holding, split: ActionApplied) -> None:
-    """Restate orders and lots in new shares, as the executor does. A later fill in old shares halts the book."""
+    """Adjust open orders and held lots for a split, as the executor does.
+
+    A later fill in pre-split shares halts the book.
+    """
     orders = holding.orders
     orders.ended.clear()
     for order in (*orders.working.values(), *orders.protective.values()):

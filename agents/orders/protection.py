@@ -17,7 +17,9 @@ from quorum.schemas.events.execution import REMOVED, ExitKind, OrderRole
 
 
 def reconcile_protection(desk: Desk, holding: Holding) -> None:
-    """Protect each lot that holds something or still may, and cancel what protects no such lot."""
+    """Place stops and take-profits for every entry that is held or may still fill, and cancel those no
+    longer needed.
+    """
     orders, trade = holding.orders, holding.trade
     resting: dict[tuple[str, OrderRole], list[Order]] = {}
     for order in orders.protective.values():

@@ -23,7 +23,7 @@ CANNOT_WAIT = "the trade no longer waits for the auction"
 
 
 def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
-    """Return whether orders of a kind wait after a refusal. If so, ask for a clock tick when that ends."""
+    """Return whether orders of this kind must wait after a rejection by the venue. If so, set a timer for the retry."""
     backoff = holding.orders.backoffs.get(kind)
     if backoff is None or backoff.until <= desk.now:
         return False
@@ -32,7 +32,7 @@ def is_backing_off(desk: Desk, holding: Holding, kind: Refused) -> bool:
 
 
 def leave_auctions(desk: Desk, holding: Holding) -> None:
-    """Cancel the orders that wait for an auction if their successors would trade sooner, as after a kill."""
+    """Cancel the orders that wait for an auction if the trade must now happen sooner, as after the kill switch."""
     for order in holding.orders.working.values():
         if order.held_until > desk.now and order.held_until > auctions.place_from(desk, holding):
             cancel(desk, holding, order, CANNOT_WAIT)
@@ -42,7 +42,9 @@ def leave_auctions(desk: Desk, holding: Holding) -> None:
 
 
 def wanted_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
-    """Return the exits that should be working: at the market for what the goal does not keep, and then its trims."""
+    """Return the exit orders that should be open: a market order for any unwanted quantity, and the partial limit
+    exits.
+    """
     goal, trade, position = holding.goal, holding.trade, holding.position.quantity
     if not position:
         return {}
@@ -76,9 +78,10 @@ def _exits_ahead_of_fills(holding: Holding) -> dict[Terms, Decimal]:
 
 
 def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
-    """Cancel the exits that are not wanted, and return those to place now.
+    """Cancel the exit orders that are no longer wanted, and return those to place now.
 
-    Only an exit from the whole position waits for no cancel. It cannot close too much, because exits only reduce.
+    A partial exit waits until the cancels are confirmed. A full exit need not, because exits can only reduce a
+    position.
     """
     missing, position = wanted_exits(desk, holding), holding.position.quantity
     if not (missing or holding.orders.working):
@@ -108,10 +111,10 @@ def reconcile_exits(desk: Desk, holding: Holding) -> dict[Terms, Decimal]:
 
 
 def missing_entries(holding: Holding) -> tuple[list[Missing], list[Order]]:
-    """Return the entries that the goal calls for and that are not working, and the working ones that it does not want.
+    """Return the entry orders that are wanted but not open, and those that are open but no longer wanted.
 
-    Each leg enters the difference from the one below it. A leg that is not firm is listed even without a quantity,
-    because it may get one when it is sized again.
+    In a ladder, each order is for the difference from the step below. A step that is not yet approved is listed even if
+    its quantity is zero, because sizing it again may change that.
     """
     goal, trade = holding.goal, holding.trade
     wanted: list[Missing] = []

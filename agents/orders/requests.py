@@ -145,7 +145,7 @@ def cancel(desk: Desk, holding: Holding, order: Order, reason: str) -> None:
 
 
 def cancel_entries(desk: Desk, holding: Holding, reason: str) -> None:
-    """Cancel an instrument's entries. What its goal still calls for is judged again once they have ended."""
+    """Cancel an instrument's entry orders. Any that are still wanted go through the risk checks again afterwards."""
     for order in holding.orders.working.values():
         if order.terms.role == "entry":
             cancel(desk, holding, order, reason)

@@ -1,1 +1,1 @@
-"""Decides how much of the entries that the goals call for may be placed. Exits are never checked."""
+"""Pre-trade risk: decides how much of each wanted entry may be placed. Exits are never checked."""

@@ -75,7 +75,7 @@ class Trading(VenueSession):
         self.engine.unique_ids = "none"  # an order that is sent twice must show
         self.witness = Witness(cluster.bootstrap, self.kafka.namespace, set(map(partition_of, BOOKS)))
         self.workers: dict[str, subprocess.Popen[bytes]] = {}
-        self.market, self._quote_s = Threads(), QUOTE_S
+        self.market, self._quote_s, self._swing = Threads(), QUOTE_S, 10
         self.acknowledged: list[str] = []
         """Ids of the quotes that Kafka has confirmed."""
 
@@ -98,7 +98,7 @@ class Trading(VenueSession):
         producer = Producer({**CLIENT, "bootstrap.servers": self.kafka.bootstrap, "enable.idempotence": True})
         numbers, key = count(), SPOT.instrument
         while not stopping.wait(self._quote_s):
-            now, price = time.time_ns(), PRICE + int(time.time()) // SWING_S % 2 * 10
+            now, price = time.time_ns(), PRICE + int(time.time()) // SWING_S % 2 * self._swing
             with self.engine.lock:
                 self.engine.set_price(key, price)
             head = {"type": "QuoteTicked", "id": f"quote-{next(numbers)}", "occurred_at": now, "observed_at": now}
@@ -132,15 +132,16 @@ class Trading(VenueSession):
         return max(b[0] - a[0] for book, n in before.items() for a, b in pairwise(self.witness.filled[book][n - 1 :]))
 
     def complaints(self) -> list[str]:
-        """Close the market, wait for the last answers, and return what is lost or doubled."""
-        self.market.stop("quotes")
-        time.sleep(SWING_S)  # the clock closes the last bar
+        """Hold the price, wait for the last answers, and return what is lost or doubled."""
+        self._swing = 0  # quotes go on, because a paper order fills only at the next one
+        time.sleep(SWING_S)
+        quotes = list(self.acknowledged)
         found: list[str] = []
 
         def is_complete() -> bool:
             self.witness.read()
             found[:] = at_venue(self.witness, "real", self.engine)
-            found.extend(each for book in BOOKS for each in in_log(self.witness, book, self.acknowledged))
+            found.extend(each for book in BOOKS for each in in_log(self.witness, book, quotes))
             return not found
 
         is_reached(is_complete, PATIENCE_S)

@@ -53,7 +53,7 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
         if name != ALWAYS and name not in names():
             close = get_close_matches(name.upper(), names(), n=1) or ["XNYS"]
             raise BookError(
-                f"instruments[{i}].calendar: {name[:40]!r} is no known exchange; write its code, such as {close[0]},"
+                f"instruments[{i}].calendar: {name[:40]!r} is not a known exchange; write its code, such as {close[0]},"
                 " or list its sessions under `calendars`"
             )
         hours = dict(_ALL_HOURS) if name == ALWAYS else stored(names()[name])

@@ -37,7 +37,9 @@ def read_source(path: Path) -> Code:
     if path.resolve().suffix != ".py":  # its text goes into the log
         raise BookError(f"{path}: links to something that is not a Python file; name the file itself")
     if path.stat().st_size > MAX_SOURCE_CHARS:
-        raise BookError(f"{path}: is longer than {MAX_SOURCE_CHARS:,} bytes, the most that a log can record")
+        raise BookError(
+            f"{path}: is longer than {MAX_SOURCE_CHARS:,} bytes, the most that a log can record; shorten the file"
+        )
     try:
         return Code.of(path.name, path.read_bytes().decode("utf-8-sig"))
     except UnicodeDecodeError:

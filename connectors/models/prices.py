@@ -106,9 +106,13 @@ def check_own_prices(book: Book) -> None:
         own, listed = price_of(model), _listed(model, in_batch=False) if find_spec("genai_prices") else None
         calls = (0, MILLION), (MILLION, 0), (MILLION, MILLION)  # a long prompt may raise both prices
         if listed and any(own.cost(*tokens) < listed.cost(*tokens) for tokens in calls):
-            raise BookError(f"models.{name} has prices below the listed ones; remove them, or use a terminal")
+            raise BookError(
+                f"models.{name} has prices below the listed ones; remove them, or run the book from a terminal"
+            )
         if not listed and (model.kind == "bedrock" or address_of(model).secret):
-            raise BookError(f"models.{name} has prices that no list confirms; check them, then use a terminal")
+            raise BookError(
+                f"models.{name} has prices that no list confirms; check them, then run the book from a terminal"
+            )
 
 
 def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:

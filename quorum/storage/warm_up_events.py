@@ -92,7 +92,9 @@ class History:
         ]
         if self._inputs and events:
             if len(series := pack(learned(self._inputs, frames(), actions, now))) > MAX_BLOB_BYTES:
-                raise ValueError("its `history()` is too long for one message; give it a number of bars")
+                raise ValueError(
+                    "its `history()` is too long for one message; limit it to a number of bars, as in `history(500)`"
+                )
             last = events[-1]
             room = (MAX_RECORD_BYTES - 50_000 - len(series) * 4 // 3) // max(len(encode(bar)) + 1 for bar in last.bars)
             digest = sha256(series).hexdigest()[:8]

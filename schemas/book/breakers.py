@@ -112,7 +112,10 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
         for field, chosen in (("actions", self.actions), ("resets", self.resets)):
             for name in chosen:
                 if name not in settings:
-                    yield f"breakers.{field}.{name}", f"is no breaker that can be set; use one of {', '.join(settings)}"
+                    yield (
+                        f"breakers.{field}.{name}",
+                        f"is not a breaker that can be set; use one of {', '.join(settings)}",
+                    )
                 elif getattr(self, settings[name]) is None:
                     yield f"breakers.{field}.{name}", f"that breaker is off; set {settings[name]} or remove this"
 

@@ -25,14 +25,14 @@ from quorum.schemas.zones import DAY_S, unix_time
 def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     """Yield each contradiction between valid settings: the field, and what is wrong with it."""
     if len({instrument.id for instrument in book.instruments}) < len(book.instruments):
-        yield "instruments", "an instrument is listed twice"
+        yield "instruments", "an instrument is listed twice; remove the duplicate"
     if book.features.ema_fast >= book.features.ema_slow:
         yield "features.ema_fast", "must be shorter than ema_slow"
     for field in ("corroborate_min", "review_min"):
         if (getattr(book.text, field) or 0) > book.text.window_min:
-            yield f"text.{field}", "is longer than text.window_min, after which no question shows the text"
+            yield f"text.{field}", "is longer than text.window_min, after which no question shows the text; shorten it"
     if book.venue.maker_bps + book.venue.taker_bps < 0:
-        yield "venue.maker_bps", "the maker rebate is larger than the taker fee"
+        yield "venue.maker_bps", "the maker rebate is larger than the taker fee; lower the rebate, or raise taker_bps"
     if book.strategy.settings and isinstance(book.strategy.rule, str):
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
@@ -67,7 +67,10 @@ def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for field, names in {"restricted": risk.restricted, "max_quantity": tuple(risk.max_quantity), **groups}.items():
         for name in names:
             if not any(instrument.is_among([name]) for instrument in book.instruments):
-                yield f"risk.{field}", f"{name} is no instrument or symbol of the book; correct the name or remove it"
+                yield (
+                    f"risk.{field}",
+                    f"{name} is not an instrument or symbol of the book; correct the name or remove it",
+                )
     for venue in risk.hours:
         if all(venue_of(instrument.id) != venue for instrument in book.instruments):
             yield f"risk.hours.{venue}", f"no instrument ends in @{venue}; correct the name or remove it"
@@ -133,9 +136,9 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     gains = [level.at_atr for level in exits.take_profits]
     may_have_stop = strategy.stop_atr or not isinstance(strategy.rule, str)
     if any(EXITS[setting].needs_stop for setting in exits.in_use) and not may_have_stop:
-        yield "exits", "a managed position needs a stop from its first fill on; set strategy.stop_atr"
+        yield "exits", "a managed position needs a stop-loss from the start; set strategy.stop_atr"
     if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):
-        yield "exits.trail_after_atr", "no stop trails; set trail_atr or trail_pct"
+        yield "exits.trail_after_atr", "has no effect without a trailing stop; set trail_atr or trail_pct"
     if gains != sorted(set(gains)):
         yield "exits.take_profits", "list them by rising at_atr"
     if fsum(level.close_pct for level in exits.take_profits) / 100 >= 1:
@@ -148,7 +151,7 @@ def _replay_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     start, end = book.replay.start, book.replay.end
     for field, day in (("replay.from", start), ("replay.to", end)):
         if day and unix_time(day) is None:
-            yield field, f"there is no day {day}"
+            yield field, f"there is no day {day}; write a valid date, such as 2025-03-01"
     if end and end <= start:
         yield "replay.to", "must be after replay.from"
 
@@ -168,7 +171,7 @@ def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     lessons, known = book.lessons, known_conditions(book.asked)
     if lessons.trust and not lessons.learn:
-        yield "lessons.trust", "there is nothing to trust without `learn: true`"
+        yield "lessons.trust", "has no effect without `learn: true`; set that, or remove this setting"
     kept = min(lessons.window_trades, book.rag.max_trades) if book.rag else lessons.window_trades
     if lessons.learn and kept < lessons.fewest_trades:
         yield "lessons.min_trades", f"needs lessons.window_trades and rag.max_trades of {lessons.fewest_trades} or more"
@@ -204,16 +207,19 @@ def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
                 f"no instrument {'is ' if '@' in name else 'ends in @'}{name}; correct the name or remove it",
             )
         if fees.maker_bps + fees.taker_bps < 0:
-            yield f"venue.fees.{name}.maker_bps", "the maker rebate is larger than the taker fee"
+            yield (
+                f"venue.fees.{name}.maker_bps",
+                "the maker rebate is larger than the taker fee; lower the rebate, or raise taker_bps",
+            )
 
 
 def _timing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     at, strategy = book.execution.at, book.strategy
     if at != "now" and book.execution.rests:
-        yield "execution.at", f"an entry cannot both trade at the {at} and rest; remove this, or execution.style"
+        yield "execution.at", f"a limit entry cannot be timed for the {at}; remove this, or execution.style"
     votes_lead = book.asked and not book.votes_on_weights and (strategy.rule == "none" or strategy.mode == "override")
     if at in ("open", "close") and votes_lead:
-        yield "execution.at", "a vote that decides on its own trades at once; remove this, or let it confirm a rule"
+        yield "execution.at", "a vote that decides alone always trades at once; remove this, or let it confirm a rule"
 
 
 def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -259,9 +265,12 @@ def _account_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     venues = {instrument.id: venue_of(instrument.id) for instrument in book.instruments}
     for venue, account in book.accounts.items():
         if venue not in venues.values():
-            yield f"accounts.{venue}", f"no instrument's id ends in @{venue}"
+            yield f"accounts.{venue}", f"no instrument's id ends in @{venue}; correct the name or remove the account"
         if (account.kind == "ccxt") != bool(account.exchange):
-            yield f"accounts.{venue}.exchange", "kind ccxt, and no other, needs the id of an exchange, such as binance"
+            yield (
+                f"accounts.{venue}.exchange",
+                "kind ccxt needs the id of an exchange, such as binance; for other kinds, remove it",
+            )
         if sum(other.name == account.name for other in book.accounts.values()) > 1:
             yield f"accounts.{venue}", "the account is listed twice; if these are two accounts, give each a `profile`"
         for instrument in account.other_holdings:
@@ -289,7 +298,7 @@ def _currency_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
         named = currency_of(instrument.id) or quote
         if quote_of(instrument.id) and not is_same_money(named, quote) and SUBUNITS.get(named) != quote:
-            yield f"{field}.currency", f"is not the one that {instrument.id} names; remove it"
+            yield f"{field}.currency", f"differs from the quote currency in {instrument.id}; remove it"
         elif quote in conversions and book.accounts:
             yield f"{field}.id", f"{wrong}; a real account converts nothing, so use a book with `currency: {quote}`"
         elif conversions.get(quote) == ():
@@ -311,7 +320,13 @@ def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:
             f"{instrument.id} settles in {settled_in}; use a linear contract, which settles in its quote currency",
         )
     if instrument.maintenance_margin_pct >= 100 / instrument.leverage:
-        yield "leverage", "leaves no more margin than maintenance_margin_pct, so a position would be liquidated at once"
+        yield (
+            "leverage",
+            (
+                "leaves no more margin than maintenance_margin_pct, so a position would be liquidated at"
+                " once; lower the leverage"
+            ),
+        )
 
 
 def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[str, str]]:
@@ -343,15 +358,24 @@ def _voting_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         if name not in book.models:
             yield "analysts.models", f"model {name!r} is not in `models`, which contains {known}"
     if len(set(asked)) < len(asked):
-        yield "analysts.models", "a model is listed twice"
+        yield "analysts.models", "a model is listed twice; remove the duplicate"
     if asked and book.consensus.agree > len(asked):
-        yield "consensus.agree", f"{book.consensus.agree} models must agree, but only {len(asked)} vote"
+        yield (
+            "consensus.agree",
+            (
+                f"{book.consensus.agree} models must agree, but only {len(asked)} vote; lower it, or add"
+                " voters to `analysts.models`"
+            ),
+        )
     if book.consensus.fallback and book.consensus.fallback not in asked:
         yield "consensus.fallback", f"model {book.consensus.fallback!r} is not in `analysts.models`"
     if book.consensus.second_round and set(asked) <= set(book.models) and not book.hearers(asked):
         yield (
             "consensus.second_round",
-            "no model could hear another voter (one without news hears none with news); add one, or turn this off",
+            (
+                "no model can be shown another voter's reasons, since built-in voters read none and a model"
+                " without news may not see those of a voter with news; add a language model, or turn this off"
+            ),
         )
     yield from _screen_contradictions(book)
     yield from _rollout_contradictions(book)
@@ -378,7 +402,7 @@ def _screen_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             f"{screen!r} would decide alone; remove it from analysts.models, or set consensus.agree to 2",
         )
     if settings.screen_deadline_s >= settings.deadline_s:
-        yield "analysts.screen_deadline_s", "must be shorter than deadline_s, which it is a part of"
+        yield "analysts.screen_deadline_s", "must be shorter than deadline_s, which includes it"
 
 
 def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -464,7 +488,7 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         if model.is_hosted and not model.model_id:
             yield f"models.{name}.model_id", f"is required: the name of the model at {model.kind}"
         if model.guardrail and model.kind != "bedrock":
-            yield f"models.{name}.guardrail", "only Bedrock has guardrails"
+            yield f"models.{name}.guardrail", "only Bedrock has guardrails; remove this setting"
         if bool(model.guardrail) != bool(model.guardrail_version):
             yield f"models.{name}.guardrail_version", "a guardrail needs an id and a version"
         if model.batch and model.kind not in ("openai", "anthropic"):
@@ -476,7 +500,7 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield from _input_contradictions(book, name, model)
     for name in book.budget.models:
         if name not in book.models:
-            yield f"budget.models.{name}", "no such model is in `models`"
+            yield f"budget.models.{name}", "no such model is in `models`; correct the name or remove it"
 
 
 def _unknown_market(book: Book) -> Iterator[tuple[str, str]]:

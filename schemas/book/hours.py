@@ -59,7 +59,7 @@ class TradingHours(Week, frozen=True, kw_only=True):
                 raise ValueError(f"there is no date {date[:20]!r}; write it like 2024-12-25")
         for session in chain(*(week.sessions for week in (self, *self.before.values())), *self.special_days.values()):
             if not re.fullmatch(f"{_TIME}-({_TIME}|24:00)", session):
-                raise ValueError(f"{session[:20]!r} is no session; write it like 09:30-16:00")
+                raise ValueError(f"{session[:20]!r} is not a valid session; write it like 09:30-16:00")
         for time in self.early_closes.values():
             if not re.fullmatch(_TIME, time):
-                raise ValueError(f"{time[:20]!r} is no time of day; write it like '13:00'")
+                raise ValueError(f"{time[:20]!r} is not a time of day; write it like '13:00'")

@@ -183,7 +183,7 @@ def test_a_masked_portfolio_keeps_its_symbols_and_hides_a_built_in_voters_words(
         ({"inputs": ["chart"], "extra_body": {"web_search_options": {}}}, "a web search reads outside texts"),
         ({"inputs": []}, "inputs"),
         ({"cutoff": "2025-02-30"}, "must be a date"),
-        (TREND, "no model could hear"),
+        (TREND, "no model can be shown"),
     ],
 )
 def test_what_cannot_work_is_refused(voter: dict[str, Any], reason: str) -> None:

@@ -116,7 +116,7 @@ def test_rejects_an_unknown_or_unpriced_model_in_one_sentence(path: Path, tmp_pa
     assert "the price of openai model 'mine' is unknown" in refusal("models", "test", path)
     bare = tmp_path / "bare.yaml"
     bare.write_text("name: b\ninstruments: [{id: A@x}]\nstrategy: {mode: advisory}\n", "utf-8")
-    assert refusal("models", "test", bare) == "book b has no models to test"
+    assert refusal("models", "test", bare) == "book b has no models to test; define one under `models`"
     assert quorum("models", "list", bare).out == "b has no models\n"
     assert "no such file" in refusal("models", "list", tmp_path / "none.yaml")
 

@@ -240,7 +240,7 @@ def test_rejects_a_file_that_is_not_a_book(text: str | None, pattern: str, tmp_p
         (("venue:", "vanue:"), r"vanue is not a setting; did you mean venue\?"),
         (("risk:", "rsik:"), r"rsik is not a setting; did you mean risk\?"),
         (("kind: trend", "kind: trned"), r"models\[...\]\.kind cannot be 'trned'; use one of vader, .*, trend, "),
-        (("agree: 2", "agree: 9"), r"9 models must agree, but only 3 vote, at `consensus.agree`"),
+        (("agree: 2", "agree: 9"), r"9 models must agree, but only 3 vote; .*, at `consensus.agree`"),
         (("mode: consensus", "mode: whim"), r"strategy\.mode cannot be 'whim'; use one of consensus, "),
         (("lot_size: 0.0001", "expiry: March"), r"instruments\[0\].expiry must be .* 2024-03-15T13:30:00Z"),
         (("order_pct: 20.0", "groups: {a b: {}}"), r"a name in risk.groups must be one word"),

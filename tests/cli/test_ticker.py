@@ -105,7 +105,7 @@ def test_two_commands_give_a_verdict_that_is_paid_once(services: Services, model
         ("--ticker SOL", "SOL/USD for Solana"),
         ("--ticker ../x", "write a stock like NVDA"),
         ("--from 2024-03-04T12:00", "whole days"),
-        ("--from 2099-01-01 --to 2099-02-01", "no day that has ended"),
+        ("--from 2099-01-01 --to 2099-02-01", "no complete day to download"),
         ("--rule ema_cross", "does not apply to --ticker"),
     ],
 )

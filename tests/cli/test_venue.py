@@ -166,7 +166,7 @@ def test_every_adapter_exists(path: str) -> None:
         ({"accounts": {"test": {"exchange": "binance", "profile": "testnet", **LIMITS}}}, "is a real account"),
         ({"accounts": {"test": {"exchange": "binance"}}}, "max_order_notional"),
         ({"accounts": {"test": {"exchange": "binance_x", **LIMITS}}}, "exchange"),
-        ({"accounts": {"test": {"kind": "metatrader", "exchange": "binance", **LIMITS}}}, "kind ccxt, and no other"),
+        ({"accounts": {"test": {"kind": "metatrader", "exchange": "binance", **LIMITS}}}, "for other kinds, remove"),
     ],
 )
 def test_rejects_unsafe_accounts(settings: dict[str, Any], reason: str) -> None:

@@ -253,8 +253,8 @@ def test_across_has_the_members_with_all_values_in_alphabetical_order() -> None:
 @pytest.mark.parametrize(
     ("wants", "parameters", "instrument", "words"),
     [
-        ("bar.instrument % 2", "", member(A, 1), "depends on who joins later"),
-        ("bar.close > pair", "pair=other()", {"id": "*@x"}, "depends on who joins later"),
+        ("bar.instrument % 2", "", member(A, 1), "depends on later members"),
+        ("bar.close > pair", "pair=other()", {"id": "*@x"}, "depends on later members"),
         ("closes[bar.instrument] > 1", "closes=across(close)", {"id": A}, "no place in `across`"),
     ],
 )

@@ -106,7 +106,7 @@ def test_a_refusal_states_the_bounds_in_words(section: str, name: str, value: fl
 
 
 def test_rejects_a_maker_rebate_larger_than_the_taker_fee() -> None:
-    with pytest.raises(BookError, match=r"the maker rebate is larger than the taker fee, at `venue\.maker_bps`"):
+    with pytest.raises(BookError, match=r"the maker rebate is larger than the taker fee; .*, at `venue\.maker_bps`"):
         parse_book(PLAIN | {"venue": {"maker_bps": -5.0, "taker_bps": 1.0}})
 
 

@@ -143,7 +143,7 @@ class _OrderBook:
     def merged(self, tickers: list[tuple[int, int, Any]], report: Report) -> list[tuple[int, int, Any]]:
         """Return the quotes, and the best bids and offers where the book is unknown. Raises ArchiveError."""
         if not self._quotes:
-            raise ArchiveError("has no snapshot of the order book that its changes continue; leave out --depth")
+            raise ArchiveError("has no snapshot of the order book to apply its updates to; leave out --depth")
         kept = [
             each
             for each in tickers

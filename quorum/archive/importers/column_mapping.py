@@ -112,7 +112,9 @@ def _snapshot_flags(table: pa.Table, named: dict[str, str], batch: Batch) -> Pic
         batch.report.kind, name = "quotes", names.get("is_snapshot")
         return {"is_snapshot": table[name] if name else pa.chunked_array([pa.nulls(len(table))])}
     if not batch.settings.mapping and (are_changes or {"order_id", "action"} <= names.keys()):
-        raise ArchiveError("contains order book changes, but not of levels with the side bid or ask; import snapshots")
+        raise ArchiveError(
+            "contains order book changes, but they are not price levels marked bid or ask; import snapshots"
+        )
     return {}
 
 

@@ -158,7 +158,7 @@ def _as_ns(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
         at = pc.cast(column if column.type.unit == "ns" else pc.cast(column, pa.timestamp("ns", "UTC")), pa.int64())
         return at if column.type.tz is not None or tz in ("", "UTC") else _to_utc(at, tz)
     except pa.ArrowInvalid:
-        raise ArchiveError("a time is outside the years 1678 to 2262") from None
+        raise ArchiveError("a time is outside the years 1678 to 2262; check the time column") from None
 
 
 def _to_utc(local: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:

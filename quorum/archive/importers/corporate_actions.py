@@ -188,7 +188,7 @@ def listed_actions(picked: Picked, batch: Batch) -> Iterator[Told]:
                 told = _told(key, at, action.strip().lower().replace("capital_gain", "dividend"), text.strip())
             except (ValueError, ArithmeticError):
                 raise ArchiveError(
-                    f"row {number}: {printable(f'{action} {text}')!r} is no corporate action; write dividend 0.25,"
+                    f"row {number}: {printable(f'{action} {text}')!r} is not a corporate action; write dividend 0.25,"
                     " split 4:1, rename NEW, or delisting with or without a price"
                 ) from None
             if is_list or told.value not in (0, told.action == "split"):

@@ -74,7 +74,7 @@ def _shown_by_words(data: bytes, report: Report) -> str:
         from charset_normalizer import from_bytes  # noqa: PLC0415 - few files need it
 
         if not (best := from_bytes(words, cp_isolation=list(_OTHER_SCRIPTS), enable_fallback=False).best()):
-            raise ArchiveError("is not UTF-8, and its encoding cannot be told; set it as in --encoding cp1252")
+            raise ArchiveError("is not UTF-8, and its encoding cannot be detected; set it as in --encoding cp1252")
         encoding = best.encoding
     example = printable(words.decode(encoding, "replace"))
     report.notes.append(f"the encoding is taken as {encoding} (--encoding), which gives: {example}")

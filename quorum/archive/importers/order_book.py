@@ -52,7 +52,7 @@ def quotes_of_changes(picked: Picked, batch: Batch) -> Picked:
     notes = Counter({"changes of the order book": len(picked[ROW])})
     found = [*_quotes(_changes(picked, batch), batch.settings.depth, notes)]
     if not found:
-        raise ArchiveError("its changes never make an order book with a bid and an ask; import a longer recording")
+        raise ArchiveError("its updates never give an order book with both a bid and an ask; import a longer recording")
     batch.used.add("depth")
     batch.note(f"levels of the order book: up to {batch.settings.depth} (--depth)")
     batch.report.notes += (f"{what}: {count:,}" for what, count in notes.items() if count)

@@ -163,7 +163,7 @@ def _from_dbn(data: bytes) -> bytes:
     except (dbn.DBNError, ValueError) as error:
         raise OSError(error) from None
     if transcoder.buffer():
-        raise EOFError("it ends within a record")
+        raise EOFError("it ends within a record, so it may be truncated")
     return text.getvalue()
 
 

@@ -31,7 +31,9 @@ def text_batch(picked: Picked, batch: Batch, first_key: FirstKey | None = None) 
     batch.report.rows_read = rows + batch.report.rows_dropped - batch.report.copies
     batch.used.add("key")
     if not settings.key and "key" not in picked:
-        raise ArchiveError("the file has no keys; set --key, as in --key BTC, or --map key=COLUMN")
+        raise ArchiveError(
+            "the file does not say what its texts are about; set --key, as in --key BTC, or --map key=COLUMN"
+        )
     if not settings.source and author not in picked:
         raise ArchiveError("the file has no author or publisher; set --source")
     absent = pa.chunked_array([pa.nulls(rows)])

@@ -104,7 +104,8 @@ def stacked_closes(table: pa.Table, time: str, symbols: list[str], step_ns: int,
         )
     if batch.settings.kind == "auto" and (doubt := _doubt(values, step_ns, batch.report.source)):
         raise ArchiveError(
-            f"may hold no prices, because {printable(doubt)}; use `quorum import bars` if each column has the closes"
+            f"may not contain prices, because {printable(doubt)}; use `quorum import bars` if each column"
+            " has the closes"
             " of a symbol, or else `quorum import series`"
         )
     batch.note("each column is taken as the closes of a symbol; if they are no prices, use `quorum import series`")

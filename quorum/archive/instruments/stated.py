@@ -34,7 +34,10 @@ def stated_facts(values: Mapping[str, str]) -> Facts:
     """Return the facts of `--define`, except those without a value. Raises ArchiveError."""
     for name in values:
         if name == "time_zone":
-            raise ArchiveError("--define time_zone: it is the calendar's; for the zone of a file's times, set --tz")
+            raise ArchiveError(
+                "--define time_zone: an instrument's zone comes from its calendar; for the zone of a file's"
+                " times, set --tz"
+            )
         if name not in FACTS:
             raise ArchiveError(f"--define {printable(name)}: no such fact; {_choose(name, FACTS)}")
     return {name: Fact(_checked(name, value), "stated", "--define") for name, value in values.items() if value}

@@ -26,7 +26,9 @@ def answer(
     is_file = bool(path.suffix) and not path.is_dir()
     is_live = not is_run and not is_file and path.name == book
     if (archive or overrides) and not is_file:
-        raise BookError("--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings")
+        raise BookError(
+            "--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings, so omit them"
+        )
     if is_live:
         timeline = _followed(book.removeprefix("live:"), since or (at or time.time_ns()) - NS_PER_DAY)
     else:

@@ -84,7 +84,7 @@ def _span(start: str, end: str) -> Span:
         raise BookError("--ticker downloads whole days; write --from and --to as dates, such as 2025-03-01")
     until = today if until is None else min(until, today)
     if since is not None and since >= until:
-        raise BookError(f"--from {start} leaves no day that has ended; choose an earlier one")
+        raise BookError(f"--from {start} leaves no complete day to download; choose an earlier date")
     return until - DEFAULT_NS if since is None else since, until
 
 

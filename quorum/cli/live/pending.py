@@ -99,7 +99,9 @@ def chosen(ids: Mapping[str, Sequence[str]], begins: str, book: str) -> tuple[st
         raise QuorumError(f"no {what} that still waits has the ID {begins!r}; see `quorum control pending {book}`")
     kinds = list(dict.fromkeys(kind for kind, _ in found))
     advice = "".join(f", or --kind {kind}" for kind in kinds if len(kinds) > 1)
-    raise QuorumError(f"{len(found)} IDs of {book} begin with {begins!r}, so nothing was sent; add more of it{advice}")
+    raise QuorumError(
+        f"{len(found)} IDs of {book} begin with {begins!r}, so nothing was sent; give more characters of the ID{advice}"
+    )
 
 
 # Reading

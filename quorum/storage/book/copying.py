@@ -26,7 +26,7 @@ def settings_like(original: Path, folder: Path) -> dict[str, Any]:
     if original.is_dir():
         return settings_of_run(original, folder)
     if original.parent.resolve() != folder.resolve():
-        raise BookError(f"{original}: names its files relative to itself; write the new book into the same folder")
+        raise BookError(f"{original}: refers to files by relative paths; write the new book into the same folder")
     return with_instruments(written_settings(original), original)
 
 

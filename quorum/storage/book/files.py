@@ -127,7 +127,7 @@ def with_instruments(data: dict[str, Any], book: Path) -> dict[str, Any]:
     with reading(file):
         listed = read_yaml(file) if file.is_file() else None
     if not isinstance(listed, list):
-        raise BookError(f"{book}: instruments must be a list, or name a YAML file with one, which {file} is not")
+        raise BookError(f"{book}: instruments must be a list, or name a YAML file with a list, which {file} is not")
     return data | {"instruments": listed}
 
 
@@ -175,7 +175,7 @@ def _weights_of(named: object, path: Path, setting: str) -> object:
         case {"path": str(file), "sha256": pinned} if not Path(file).is_absolute():
             found = read_weights(path.parent / file)
             if found.sha256 != pinned:
-                raise BookError(f"{path}: {setting}: {file} has another digest than sha256 says; restore the file")
+                raise BookError(f"{path}: {setting}: {file} does not match the sha256 in the book; restore the file")
             return found
     return named
 

@@ -66,7 +66,8 @@ def without_places(book: Book, data: dict[str, Any]) -> Book:
     """Return the book of these settings. Raises BookError if its rule reads places that depend on future members."""
     if not isinstance(rule := book.strategy.rule, str) and (book.has_members or _universes(data)) and rule.reads_places:
         raise BookError(
-            f"{rule.file} reads `bar.instrument` or `other`, but a place in a universe depends on who joins later;"
+            f"{rule.file} reads `bar.instrument` or `other`, but an instrument's index in a universe"
+            " depends on later members, which is look-ahead;"
             ' use `rank`, `across`, `.of("SPY")` or a @portfolio'
         )
     return book

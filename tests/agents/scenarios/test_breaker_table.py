@@ -187,7 +187,9 @@ def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
     )
 
 
-@pytest.mark.parametrize(("rule", "text"), [("invariant", "no breaker that can be set"), ("spread", "max_spread_bps")])
+@pytest.mark.parametrize(
+    ("rule", "text"), [("invariant", "not a breaker that can be set"), ("spread", "max_spread_bps")]
+)
 def test_an_action_that_could_have_no_effect_is_refused(rule: str, text: str) -> None:
     with pytest.raises(BookError, match=text):
         book_with(actions={rule: "alert"})

@@ -381,7 +381,7 @@ def test_a_command_turns_a_check_on_unless_it_needs_quotes() -> None:
 @pytest.mark.parametrize(
     ("risk", "message"),
     [
-        ({"restricted": ["BTC"]}, "BTC is no instrument or symbol"),
+        ({"restricted": ["BTC"]}, "BTC is not an instrument or symbol"),
         ({"max_quantity": {ETH: 1}}, "risk.max_quantity"),
         (group(10), "risk.groups.majors"),
         ({"hours": {"y": {"sessions": ["09:00-17:00"]}}}, "no instrument ends in @y"),

@@ -303,7 +303,7 @@ def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
     ("exits", "strategy", "advice"),
     [
         (TRAIL, {"stop_atr": None}, "set strategy.stop_atr"),
-        ({"trail_after_atr": 1}, {}, "no stop trails"),
+        ({"trail_after_atr": 1}, {}, "no effect without a trailing stop"),
         ({"take_profits": PARTS["take_profits"][::-1]}, {}, "rising"),
         ({"take_profits": [{"at_atr": n, "close_pct": 50} for n in (1, 2)]}, {}, "less than 100"),
         (PARTS, {"target_atr": 2}, "closes the position first"),

@@ -51,7 +51,7 @@ def test_whole_messages_become_quotes_and_a_snapshot_starts_anew(tmp_path: Path,
         ("5,X,false,ask,10,-1", "a change needs"),
         ("1,X,false,ask,10,1", "sort them"),
         ("5,Y,false,ask,10,1", "symbols"),
-        ("5,X,false,bid,10,1", "never make"),
+        ("5,X,false,bid,10,1", "never give"),
     ],
 )
 def test_changes_that_make_no_true_book_are_refused(tmp_path: Path, line: str, why: str) -> None:

@@ -104,7 +104,7 @@ def test_accepting_adds_a_candidate_and_changes_nothing_else() -> None:
     assert "already" in refusal("models", "accept", name, path, "--replaces", "vader")
 
     (trained("b", b"GGUF two") / "model.gguf").replace(Path("registry", name, "model.gguf"))
-    assert "has another digest" in refusal("replay", path, "--out", "run")
+    assert "does not match the sha256" in refusal("replay", path, "--out", "run")
 
 
 @pytest.mark.slow

@@ -21,6 +21,9 @@ from quorum.schemas.errors import KafkaError, QuorumError
 
 HELP = """Backtest and trade a strategy on which language models vote. Start with `quorum demo`.
 
+A book is a YAML file that says what to trade, with which strategy, models and limits. An archive is a folder of
+imported market data and news. A run is the folder of results that a backtest writes.
+
 \b
 Then, on your own data:
   quorum import bars btc.csv --instrument BTC/USD@kraken --into archive

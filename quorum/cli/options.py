@@ -15,30 +15,42 @@ from quorum.schemas.errors import QuorumError
 
 Overrides = Annotated[
     list[str] | None,
-    typer.Option("--set", metavar="PATH=VALUE", help="Override a setting of the book: risk.order_pct=5. Repeatable."),
+    typer.Option(
+        "--set", metavar="PATH=VALUE", help="Override a setting of the book, as in risk.order_pct=5. Repeatable."
+    ),
 ]
 """Every command that reads a book file takes this, and passes it to a loader of `storage.book.files`."""
 Archive = Annotated[
     str | None,
     typer.Option(
-        metavar="PLACE", help="Market data and texts: a folder, a file or s3://BUCKET/PREFIX. Default: the book's."
+        metavar="PLACE",
+        help="Where to read market data and texts: a folder, a file or s3://BUCKET/PREFIX. Default: the book's"
+        " archive.",
     ),
 ]
-Start = Annotated[str | None, typer.Option("--from", metavar="TIME", help="Start, UTC: 2017-03-01[T12:00].")]
+Start = Annotated[
+    str | None, typer.Option("--from", metavar="TIME", help="Start in UTC, such as 2017-03-01 or 2017-03-01T12:00.")
+]
 End = Annotated[
-    str | None, typer.Option("--to", metavar="TIME", help="End, UTC, exclusive. Bars count by their close.")
+    str | None,
+    typer.Option("--to", metavar="TIME", help="End in UTC, exclusive. Bars are selected by their closing time."),
 ]
 Verdicts = Annotated[
-    str | None, typer.Option(metavar="PLACE", help="Run or archive whose recorded answers are used first.")
+    str | None,
+    typer.Option(metavar="PLACE", help="Reuse the models' answers from this run or archive before asking any model."),
 ]
 Cassette = Annotated[
     Path | None,
-    typer.Option(help="Folder of recorded model calls. Missing answers are asked once, within the budget, and saved."),
+    typer.Option(
+        help="Folder of recorded model answers. A missing answer is requested once, within the budget, and saved there."
+    ),
 ]
-LakeBook = Annotated[str, typer.Option("--book", metavar="NAME", help="For a LAKE with several books: which one.")]
+LakeBook = Annotated[
+    str, typer.Option("--book", metavar="NAME", help="The book to read, if the lake contains several.")
+]
 AsJson = Annotated[bool, typer.Option("--json", help="Print one JSON document.")]
 Yes = Annotated[bool, typer.Option("--yes", help="Don't ask for confirmation.")]
-MODEL_FORMS = "ollama:NAME, openai:ID, anthropic:ID, gemini:ID, another PROVIDER:ID, or a .py or .gguf file."
+MODEL_FORMS = "Write ollama:NAME, openai:ID, anthropic:ID, gemini:ID, another PROVIDER:ID, or a .py or .gguf file."
 SERVE_PORT = 8600
 SERVE_URL = f"http://127.0.0.1:{SERVE_PORT}"
 
@@ -61,8 +73,8 @@ def is_path(argument: str) -> bool:
 
 BookName = Annotated[str, typer.Argument(metavar="BOOK", help="The book's name.", callback=book_name)]
 BookOrRun = Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, or a run's path, such as ./run.")]
-Reason = Annotated[str, typer.Option(help="Reason, recorded in the log.")]
-Operator = Annotated[str, typer.Option(help="Your operator name; default: your login name.")]
+Reason = Annotated[str, typer.Option(help="Why you are doing this. It is recorded in the log.")]
+Operator = Annotated[str, typer.Option(help="Your name as an operator. Default: your login name.")]
 Wait = Annotated[float, typer.Option("--wait", min=0, help="Maximum seconds to wait for the command to take effect.")]
 
 

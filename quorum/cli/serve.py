@@ -21,7 +21,8 @@ if TYPE_CHECKING:
 WORKSPACE = typer.Option(
     exists=True,
     file_okay=False,
-    help="Folder for what pages upload, save and replay. Default without RUNS and --live: this one.",
+    help="Folder for the data, books and backtests that you create in the browser. Without RUNS and --live,"
+    " the default is the current folder.",
 )
 
 
@@ -34,7 +35,9 @@ def serve(
     book: LakeBook = "",
     workspace: Annotated[Path | None, WORKSPACE] = None,
     live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
-    history: Annotated[int, typer.Option(min=1, metavar="HOURS", help="How far back to read live books.")] = 24,
+    history: Annotated[
+        int, typer.Option(min=1, metavar="HOURS", help="Hours of the live books' history to load.")
+    ] = 24,
     read_only: Annotated[bool, typer.Option("--read-only", help="Refuse commands, orders and what-ifs.")] = False,
     host: Annotated[str, typer.Option(help="Address to listen on.")] = "127.0.0.1",
     port: Annotated[int, typer.Option(min=0, max=65_535, help="Port to listen on; 0 takes a free one.")] = SERVE_PORT,
@@ -44,8 +47,11 @@ def serve(
 ) -> None:
     """Start, compare and explore runs in a browser, and serve the API.
 
-    Prints a link that logs one browser in. `quorum ops token --link` prints another, and `quorum ops token NAME`
-    a token for a program. The API is described at /docs. A workspace's runs are those in its `runs` and `out`.
+    The command prints a link that logs one browser in. For another browser, run `quorum ops token --link`. For a
+    program, create a token with `quorum ops token NAME`. The server describes its API at /docs.
+
+    Without arguments, the current folder is the workspace, and the web UI shows the runs in its subfolders `runs` and
+    `out`.
 
     Example: quorum serve
 

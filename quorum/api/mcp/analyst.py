@@ -12,6 +12,7 @@ from pydantic import Field
 
 from quorum.api.mcp.client import Api
 from quorum.api.mcp.tools import BookId, Server, Tool
+from quorum.schemas.book.jsonschema import summary_of
 
 INSTRUCTIONS = (
     "Explains what Quorum's live books and finished runs decided, and replays runs with other settings. Start with "
@@ -116,12 +117,15 @@ def _brief(entry: dict[str, Any]) -> dict[str, Any]:
 
 
 def _terse(settings: list[dict[str, Any]]) -> dict[str, list[object]]:
-    """Return each setting's value, what it may be, and its help. Clients cut long results."""
+    """Return each setting's value, what it may be, and its help.
+
+    Clients cut long results, so the help is only its first sentence, unless it has choices to explain.
+    """
     return {
         each["setting"]: [
             each["value"],
             ("|".join(each["choices"]) or each["type"]) + "|null" * each["nullable"],
-            each["description"],
+            each["description"] if each["choices"] else summary_of(each),
         ]
         for each in settings
     }

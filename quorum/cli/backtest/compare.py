@@ -20,28 +20,42 @@ if TYPE_CHECKING:
 def compare(
     ctx: typer.Context,
     run: Annotated[str, typer.Argument(metavar="RUN|LAKE", help="Folder of a run, or a lake with a live session.")],
-    other: Annotated[str | None, typer.Argument(metavar="[OTHER]", help="Another run or lake.")] = None,
+    other: Annotated[
+        str | None, typer.Argument(metavar="[OTHER]", help="A second run or lake to compare it with.")
+    ] = None,
     book: LakeBook = "",
     benchmark: Annotated[
         str | None,
-        typer.Option(help="Give alpha and beta against an instrument of the book, a run, or a CSV file of prices."),
+        typer.Option(
+            help="Show alpha and beta against an instrument of the book, another run, or a CSV file of prices."
+        ),
     ] = None,
     archive: Annotated[
         str | None,
-        typer.Option(help="For a live run: archive or lake to backtest on. Without it, data is not measured."),
+        typer.Option(
+            help="For a live run: the archive or lake to backtest on. It is needed to measure differences in data."
+        ),
     ] = None,
     code: Annotated[
-        list[Path] | None, typer.Option(help="For a live run: your copy of an untrusted Python file of the book.")
+        list[Path] | None,
+        typer.Option(
+            help="For a live run: your own copy of a Python file that the run used, if that file is not trusted here."
+        ),
     ] = None,
-    html: Annotated[Path | None, typer.Option(help="For a live run: write a page with the changed orders.")] = None,
+    html: Annotated[
+        Path | None,
+        typer.Option(help="For a live run: write an HTML page with the orders that differ from the backtest."),
+    ] = None,
     as_json: AsJson = False,
 ) -> None:
     """Show how a run differs from another run, a benchmark or its own backtest.
 
-    Two runs: the settings and metrics that differ, and the first event that does. Nothing is replayed.
+    Given two runs, the command lists the settings and metrics that differ, and the first event at which their logs
+    diverge. Nothing is backtested again.
 
-    A live run alone, from a lake or `quorum books export`: replays lead from its backtest to the session, one change at
-    a time: data, decisions, latency, fees, fills. The parts add up exactly. No paid model is called.
+    Given one live run (a lake, or a folder from `quorum books export`), it explains why the live result differs from a
+    backtest. It splits the gap into data, decisions, latency, fees and fills, by changing one of them at a time. The
+    parts add up to the gap exactly. No paid model is called.
 
     Example: quorum compare runs/btc runs/pair
 

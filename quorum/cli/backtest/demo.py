@@ -27,14 +27,18 @@ DAYS, DAYS_WITH_MODEL = 77, 20
 
 
 def demo(
-    out: Annotated[Path, typer.Option(help="Folder for archive, book and run; overwritten.")] = OUT,
+    out: Annotated[
+        Path, typer.Option(help="Folder for the demo's data, book and results. An earlier demo there is overwritten.")
+    ] = OUT,
     model: Annotated[str, typer.Option(help=f"Let this model decide, once a day. {MODEL_FORMS}")] = "",
     days: Annotated[
         int | None, typer.Option(help=f"Days of data. Default: {DAYS}, or {DAYS_WITH_MODEL} with --model.")
     ] = None,
     bar_min: Annotated[int, typer.Option(help="Length of a bar, in minutes.")] = 240,
     seed: Annotated[int, typer.Option(help="Random seed; the same seed gives the same market.")] = 1,
-    mode: Annotated[str, typer.Option(help="consensus, override or advisory.")] = "consensus",
+    mode: Annotated[
+        str, typer.Option(help="How the vote and the rule combine: consensus, override or advisory.")
+    ] = "consensus",
     flash_crash: Annotated[
         bool,
         typer.Option(
@@ -42,14 +46,15 @@ def demo(
         ),
     ] = True,
     fake_news: Annotated[
-        bool, typer.Option("--fake-news", help="Add a flood of posts that prices contradict.")
+        bool, typer.Option("--fake-news", help="Add a flood of posts whose claims the prices contradict.")
     ] = False,
     yes: Yes = False,
 ) -> None:
     """Trade a synthetic market with news, and write a report.
 
-    Three offline voters and a trading rule decide. All prices, publishers and headlines are invented. Needs no network
-    and no API key. With --model, a model of yours decides alone; you confirm any cost first.
+    A trading rule and three built-in voters decide on the trades. All prices, publishers and headlines are invented, so
+    the demo needs no network and no API key. With --model, a model of your choice decides alone. You are asked to
+    confirm before anything costs money.
 
     Example: quorum demo --model ollama:qwen3:8b
 

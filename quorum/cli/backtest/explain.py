@@ -22,9 +22,14 @@ if TYPE_CHECKING:
     from quorum.streams.lake.session import Session
 
 BAR_CHARS = 10
-_BY = typer.Option(help="Only this table: source, model, instrument, regime, side, holding or hour. Repeatable.")
-_CODE = typer.Option(metavar="FILE", help="For the frictions: your copy of an untrusted Python file of the book.")
-_SILENT = typer.Option(metavar="VOTER", help="With --orders: another voter that abstains. Repeatable.")
+_BY = typer.Option(
+    help="Split the profit only by source, model, instrument, regime, side, holding or hour. Repeatable."
+)
+_CODE = typer.Option(
+    metavar="FILE",
+    help="Your own copy of a Python file that the run used, if it is not trusted here. The frictions need it.",
+)
+_SILENT = typer.Option(metavar="VOTER", help="With --orders: treat this other voter as abstaining. Repeatable.")
 
 
 def explain(
@@ -32,31 +37,43 @@ def explain(
     source: Annotated[str, typer.Argument(metavar="RUN|SWEEP|LAKE", help="A run, a sweep, or a live session's lake.")],
     book: LakeBook = "",
     by: Annotated[list[str] | None, _BY] = None,
-    other_trials: Annotated[int, typer.Option(help="Tries on this data that Quorum has not logged.")] = 0,
-    frictions: Annotated[bool, typer.Option(help="Replay the run to see what each friction took.")] = True,
+    other_trials: Annotated[
+        int, typer.Option(help="Number of backtests on this data that you ran outside Quorum, for the test of luck.")
+    ] = 0,
+    frictions: Annotated[
+        bool, typer.Option(help="Repeat the backtest to measure what fees, slippage and other frictions cost.")
+    ] = True,
     code: Annotated[list[Path] | None, _CODE] = None,
-    voters: Annotated[bool, typer.Option("--voters", help="Add what each voter earned, net of its bill.")] = False,
+    voters: Annotated[
+        bool, typer.Option("--voters", help="Also show what each voter contributed to the profit, net of its cost.")
+    ] = False,
     orders: Annotated[str, typer.Option(metavar="VOTER", help="List only the orders that this voter changed.")] = "",
     silent: Annotated[list[str] | None, _SILENT] = None,
-    archive: Annotated[str | None, typer.Option(help="The run's archive, if it has moved.")] = None,
-    workers: Annotated[int, typer.Option(min=1, help="With --voters: processes; each loads the archive.")] = 1,
-    keep: Annotated[bool, typer.Option(help="With --voters: add the earnings to the run and its report.")] = True,
+    archive: Annotated[str | None, typer.Option(help="Where the run's market data is now, if it has moved.")] = None,
+    workers: Annotated[
+        int, typer.Option(min=1, help="With --voters: number of processes. Each loads the whole archive.")
+    ] = 1,
+    keep: Annotated[
+        bool, typer.Option(help="With --voters: save the voters' contributions in the run and its report.")
+    ] = True,
     as_json: AsJson = False,
 ) -> None:
     """Show where a run's profit came from, and whether it is luck.
 
-    The first table has the return without frictions, and what whole lots, fees, spread and slippage, delay, limits,
-    breakers and the models' votes each took or added. It takes up to 8 replays, and calls no model.
+    The first table starts from the return without any frictions. It then shows how much was lost or gained through
+    rounding to lots, fees, spread and slippage, delay, limits, breakers and the models' votes. This takes up to 8
+    backtests, and calls no model.
 
     The profit is then split into market, timing, sizing and costs, and by model, instrument, regime, side, holding time
     and hour. Each table adds up to the change in equity.
 
-    The more backtests you make on the same data, the better the best one looks. Quorum logs its own in
-    QUORUM_TRIAL_LOG, and judges a run, or the first row of a sweep, against what so many tries would find by chance.
-    What holding the market would have earned does not count as skill.
+    The more backtests you run on the same data, the better the best one looks by chance alone. Quorum therefore counts
+    your backtests, in a file that QUORUM_TRIAL_LOG can name. It compares the run, or the best row of a sweep, with what
+    that many attempts would find by luck. The return of simply holding the market does not count as skill.
 
-    --voters replays the run for every combination of voters while the others abstain: 8 replays for 3 voters. A voter's
-    share is what it adds on average (its Shapley value). Answers come from the run, so no model is paid.
+    --voters shows what each voter contributed. The run is repeated with every subset of the voters, which is 8
+    backtests for 3 voters. A voter's contribution is the profit that it adds on average (its Shapley value). The run's
+    recorded answers are reused, so this costs no money.
 
     Example: quorum explain runs/btc --by source --voters
 

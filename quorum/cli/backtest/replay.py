@@ -24,31 +24,42 @@ if TYPE_CHECKING:
 
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine", "yes")
 _OUT = typer.Option(
-    help="Folder for the run. Default: runs/BOOK, plus what --set changes, which each replay replaces; none for a RUN."
+    help="Folder for the results. The default is runs/BOOK, extended by any --set changes, and is"
+    " overwritten each time. A repeated RUN is saved only if you give this option."
 )
 _LOG = typer.Option(
-    help="decisions: omit questions and answers; none: no log, no report. Only full logs can be audited."
+    help="How much to log. `decisions` omits the models' questions and answers, and `none` writes neither"
+    " log nor report. Only a full log can be audited."
 )
 _ENGINE = typer.Option(
-    help="kafka: rehearse on Kafka with the live components, on separate topics and without a report."
+    help="`kafka` rehearses live trading: the data passes through Kafka and the live components, on separate"
+    " topics. It writes no report."
 )
-_WITHOUT = typer.Option(metavar="VOTER", help="For a RUN: voter or candidate to leave out. Repeatable.")
-_WITH = typer.Option("--with", metavar="VOTER", help="For a RUN: built-in voter, or model of the book, to add.")
+_WITHOUT = typer.Option(metavar="VOTER", help="For a RUN: leave out this voter or candidate. Repeatable.")
+_WITH = typer.Option(
+    "--with", metavar="VOTER", help="For a RUN: add this built-in voter, or this model from the book's `models`."
+)
 
 
 def replay(
     ctx: typer.Context,
     source: Annotated[
         str,
-        typer.Argument(metavar="BOOK.yaml|RUN|LAKE", help="Book to backtest, or a run or a live session to change."),
+        typer.Argument(
+            metavar="BOOK.yaml|RUN|LAKE", help="A book to backtest, or a run or live session to repeat with a change."
+        ),
     ],
     overrides: Overrides = None,
     archive: Archive = None,
     start: Start = None,
     end: End = None,
-    speed: Annotated[str, typer.Option(help="max, or a multiple of real time: 1x, 1000x.")] = "max",
+    speed: Annotated[
+        str, typer.Option(help="Speed of the replay: max, or a multiple of real time such as 1000x.")
+    ] = "max",
     out: Annotated[Path | None, _OUT] = None,
-    force: Annotated[bool, typer.Option("--force", help="Replace a different run in the folder of --out.")] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Overwrite --out even if it has a run with other settings or data.")
+    ] = False,
     verdicts: Verdicts = None,
     cassette: Cassette = None,
     report: Annotated[bool, typer.Option(help="Write report.html.")] = True,
@@ -57,21 +68,25 @@ def replay(
     engine: Annotated[Literal["local", "kafka"], _ENGINE] = "local",
     without: Annotated[list[str] | None, _WITHOUT] = None,
     added: Annotated[list[str] | None, _WITH] = None,
-    rule: Annotated[str | None, typer.Option(help="For a RUN: another rule, built in or a .py file.")] = None,
+    rule: Annotated[
+        str | None, typer.Option(help="For a RUN: use this rule instead, by its name or as a .py file.")
+    ] = None,
     name: LakeBook = "",
     yes: Yes = False,
 ) -> None:
     """Backtest a book, or repeat a run with a change.
 
-    A book trades on its archive against a simulated exchange, and gets a report. The same book and archive give the
-    same log, byte for byte. Ctrl-C leaves a readable, partial result. If the book names a cassette that lacks
-    answers, you see their price and confirm it before any model is asked.
+    Given a BOOK.yaml, the command trades the book's historical data (its archive) on a simulated exchange, and writes a
+    report. The same book and data give the same log, byte for byte. Ctrl-C leaves a readable, partial result. If
+    answers are missing from the book's folder of recorded answers (its cassette), you confirm their price before any
+    model is called.
 
-    A run is repeated on its own period, data and recorded answers, and shown beside the original. No paid model is
-    called: a question without a recorded answer goes unanswered, unless it is for a built-in voter. A live session
-    in a LAKE is backtested twice, with and without the change.
+    Given the folder of an earlier RUN, the command repeats that run with your change, and shows both results side by
+    side. It reuses the run's period, data and recorded answers, and calls no paid model. A new question is answered
+    only by the built-in voters. Given a LAKE with a live session, it backtests that session twice: with and without the
+    change.
 
-    Example: quorum replay examples/btc.yaml --from 2024-01-02 --set risk.order_pct=5
+    Example: quorum replay btc.yaml --from 2024-01-02 --set risk.order_pct=5
 
     Example: quorum replay runs/btc --set venue.taker_bps=10 --without textblob
     """
@@ -140,28 +155,36 @@ def audit(
     ctx: typer.Context,
     run: Annotated[str, typer.Argument(metavar="RUN|LAKE", help="Folder of the run, or a lake with a live session.")],
     book: LakeBook = "",
-    archive: Annotated[str | None, typer.Option(help="The run's archive, if it has moved.")] = None,
+    archive: Annotated[str | None, typer.Option(help="Where the run's market data is now, if it has moved.")] = None,
     code: Annotated[
         list[Path] | None,
-        typer.Option(help="Your copy of the book's strategy or risk file, to run again; repeat for each."),
+        typer.Option(help="Run this copy of the strategy or risk file again, and compare its answers. Repeatable."),
     ] = None,
     *,
     archive_changed: Annotated[
         bool,
-        typer.Option("--archive-changed", help="Trust what the summary says about the archive's files and records."),
+        typer.Option(
+            "--archive-changed",
+            help="The archive has changed since the run: do not compare its files and record counts with the summary.",
+        ),
     ] = False,
     as_json: AsJson = False,
 ) -> None:
     """Repeat a run and check that it gives the same log.
 
-    Lists what this proves and what is taken on trust. A replay is repeated in full, including the simulated exchange;
-    no model is asked. A live session is repeated from the inputs in its journal. Your strategy's targets are read from
-    the journal; with --code it runs again, and must state the same ones. Exits 1 at the first difference, and 4 if the
-    desk failed in the run and fails again, or if your code raises an exception. If other code wrote the log, the first
-    line says which, and how to get it.
+    A backtest is repeated in full, including the simulated exchange. A live session is repeated from its recorded
+    inputs (its journal). No model is called. The output lists what the audit has proved, and what it had to take on
+    trust. If another version of Quorum wrote the log, the first line names that version and says how to get it.
 
-    A LAKE is a folder or s3://BUCKET/PREFIX, and needs no broker. The audit names the last entry of which it has all
-    events. It exits 1 if a file of the book is damaged, or if a topic ends over 15 minutes before the others.
+    By default, your strategy is not run: the positions that it wanted are read from the journal. With --code, the
+    strategy runs again and must want the same positions.
+
+    A LAKE is the permanent copy of a live log, in a folder or at s3://BUCKET/PREFIX. Auditing it needs no Kafka. The
+    output names the last journal entry for which the lake has all events.
+
+    The exit code is 1 at the first difference, and also if one of the book's files in a lake is damaged or a topic ends
+    over 15 minutes before the others. It is 4 if your code raises an exception, or if the original run ended in an
+    internal failure that happens again.
 
     Example: quorum audit runs/btc
 

@@ -23,15 +23,22 @@ if TYPE_CHECKING:
 SHOWN = 10
 COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")
 BOOK_WORKERS = 2
-_VARY = typer.Option(metavar="PATH=VALUES", help="FROM:TO:STEP or A,B,C, as in risk.order_pct=1:20:1. Repeatable.")
+_VARY = typer.Option(
+    metavar="PATH=VALUES",
+    help="A setting and its values, as FROM:TO:STEP or A,B,C. For example, risk.order_pct=1:20:1. Repeatable.",
+)
 _WORKERS = typer.Option(
-    min=1, help=f"Processes; each keeps the archive in memory. Default: {BOOK_WORKERS}, or one per core for a matrix."
+    min=1,
+    help=f"Number of processes, each with the archive in memory. Default: {BOOK_WORKERS}, or one per core for"
+    " a matrix.",
 )
 
 
 def sweep(
     ctx: typer.Context,
-    file: Annotated[Path, typer.Argument(metavar="BOOK.yaml|MATRIX.yaml", help="Book to vary, or a matrix.")],
+    file: Annotated[
+        Path, typer.Argument(metavar="BOOK.yaml|MATRIX.yaml", help="A book whose settings to vary, or a matrix file.")
+    ],
     vary: Annotated[list[str] | None, _VARY] = None,
     overrides: Overrides = None,
     archive: Archive = None,
@@ -39,23 +46,31 @@ def sweep(
     end: End = None,
     verdicts: Verdicts = None,
     cassette: Cassette = None,
-    out: Annotated[Path | None, typer.Option(help="Default: runs/BOOK-sweep, or runs/MATRIX-experiment.")] = None,
+    out: Annotated[
+        Path | None, typer.Option(help="Folder for the results. Default: runs/BOOK-sweep, or runs/MATRIX-experiment.")
+    ] = None,
     workers: Annotated[int | None, _WORKERS] = None,
-    ray: Annotated[str | None, typer.Option(metavar="auto|ADDRESS", help="For a matrix: use a Ray cluster.")] = None,
-    estimate: Annotated[bool, typer.Option("--estimate", help="For a matrix: only print size and cost.")] = False,
+    ray: Annotated[
+        str | None, typer.Option(metavar="auto|ADDRESS", help="For a matrix: run the backtests on a Ray cluster.")
+    ] = None,
+    estimate: Annotated[
+        bool, typer.Option("--estimate", help="For a matrix: print its size and cost, and run nothing.")
+    ] = False,
 ) -> None:
     """Backtest many settings, rank them, and say whether the best could be luck.
 
-    A book is replayed with every combination of the values of --vary. Each row equals the result of `quorum replay`
-    with those settings, but identical questions are asked once. Ctrl-C keeps the finished rows.
+    Given a book, the command backtests every combination of the values in --vary. Each row of the result equals `quorum
+    replay` with those settings. A question to a model that occurs in several rows is asked only once. Ctrl-C keeps the
+    finished rows.
 
-    A matrix also varies books, models, periods, seeds and samples, and with `validation` tests the choice on days that
-    it has not seen. Repeat the command to resume: a row runs again only if it failed, or if its book, code or data
-    changed. Exits 1 if rows of a matrix failed.
+    A matrix is a YAML file that describes a larger experiment (docs/guides/experiments.md). It can also vary books,
+    models, periods, seeds and samples, and its `validation` tests the best settings out of sample. Repeat the command
+    to resume a matrix: a row runs again only if it failed, or if its book, code or data changed. The exit code is 1 if
+    any row of a matrix failed.
 
-    Example: quorum sweep examples/btc.yaml --vary risk.order_pct=5:50:5 --vary strategy.stop_atr=2,3,4
+    Example: quorum sweep btc.yaml --vary risk.order_pct=5:50:5 --vary strategy.stop_atr=2,3,4
 
-    Example: quorum sweep examples/matrix.yaml
+    Example: quorum sweep matrix.yaml
     """
     with gc_paused(is_lasting=True):
         from quorum.connectors.files.strict_yaml import read_yaml

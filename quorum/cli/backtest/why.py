@@ -23,40 +23,58 @@ if TYPE_CHECKING:
 
 _LIKE_AN_ID = re.compile(r"(?=.*\d)[0-9a-f]{4,}")
 _TARGET = typer.Argument(
-    metavar="ID|BOOK", help="An order's or a verdict's id, or a prefix; or a BOOK.yaml, run, lake or live book's name."
+    metavar="ID|BOOK",
+    help="What to explain: the id of an order or a model's answer (a prefix is enough), a BOOK.yaml, a run,"
+    " a lake, or the name of a live book.",
 )
-_SINCE = typer.Option("--from", metavar="TIME", help="List misses from here. Default: a day back, or a whole run.")
-_ARCHIVE = typer.Option(help="A BOOK.yaml's data, or the events that a verdict cites. Default: their own archive.")
+_SINCE = typer.Option(
+    "--from",
+    metavar="TIME",
+    help="List missed trades from this time on, in UTC. Default: the last day, or all of a run.",
+)
+_ARCHIVE = typer.Option(
+    help="Where to read the data of a BOOK.yaml, or the events behind a model's answer. Default: the book's archive."
+)
 
 
 def why(
     ctx: typer.Context,
     target: Annotated[str, _TARGET],
-    source: Annotated[str, typer.Option("--run", metavar="RUN|LAKE", help="Find the id in this run or session.")] = "",
+    source: Annotated[
+        str, typer.Option("--run", metavar="RUN|LAKE", help="Look for the id in this run or live session.")
+    ] = "",
     book: LakeBook = "",
-    lake: Annotated[str, typer.Option(metavar="PLACE", help="Find a verdict in this lake.")] = "",
-    live: Annotated[bool, typer.Option("--live", help="Find a verdict in Kafka, newest records first.")] = False,
-    cassette: Annotated[Path | None, typer.Option(help="Folder with a verdict's recorded model calls.")] = None,
-    at: Annotated[str | None, typer.Option(metavar="TIME", help="Moment to explain, UTC. Default: the end.")] = None,
+    lake: Annotated[str, typer.Option(metavar="PLACE", help="Look for a model's answer in this lake.")] = "",
+    live: Annotated[
+        bool, typer.Option("--live", help="Look for a model's answer in Kafka, newest records first.")
+    ] = False,
+    cassette: Annotated[Path | None, typer.Option(help="Folder in which the model's calls were recorded.")] = None,
+    at: Annotated[
+        str | None, typer.Option(metavar="TIME", help="Time to explain, in UTC. Default: the end of the log.")
+    ] = None,
     since: Annotated[str | None, _SINCE] = None,
-    each: Annotated[bool, typer.Option("--each", help="List every miss, not only the closest per reason.")] = False,
+    each: Annotated[
+        bool, typer.Option("--each", help="List every missed trade, instead of the nearest miss for each reason.")
+    ] = False,
     overrides: Overrides = None,
     archive: Annotated[str | None, _ARCHIVE] = None,
     as_json: AsJson = False,
 ) -> None:
-    """Explain an order, a verdict, or why a book did not trade.
+    """Explain an order, a model's answer, or why a book did not trade.
 
-    An order: the verdicts, the vote, the target, the proposal and the approval behind it, and the venue's response.
+    For an order, the command shows the chain that led to it: the models' answers, the vote, the wanted position, the
+    proposed trade, the risk checks and the venue's response.
 
-    A verdict: its prompt, reply, cost, vote and outcome. The prompt is rebuilt from the recorded question; exits 1 if
-    it differs from what was sent.
+    For a model's answer (a verdict), it shows the prompt, the reply, the cost, the vote and how the price moved
+    afterwards. The prompt is rebuilt from the log, and the exit code is 1 if it differs from what was sent.
 
-    A book: what stood in the way at that moment, such as a halt, the warm-up, the vote or the rule. Then the refused
-    entries and failed votes, each with its limit and value, the closest first. A BOOK.yaml is replayed first.
+    For a book, it shows what prevented a trade at the time --at, such as a halt, the warm-up, the vote or the rule. It
+    then lists rejected entries and failed votes with the limit that each missed, the nearest miss first. A BOOK.yaml is
+    backtested first.
 
     Example: quorum why 5b1e --run runs/btc
 
-    Example: quorum why examples/btc.yaml --at 2024-01-03T12:00
+    Example: quorum why btc.yaml --at 2024-01-03T12:00
     """
     from quorum.streams.lake.source import is_lake, open_source
 

@@ -23,53 +23,78 @@ _NO_SHORTS = (
 def new(
     ctx: typer.Context,
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py", help="File to write.")],
-    ticker: Annotated[str, typer.Option(help="Download this stock or coin: NVDA, BTC, SOL/USDT@binance.")] = "",
-    model: Annotated[list[str] | None, typer.Option(help=f"With --ticker: a voter; repeatable. {MODEL_FORMS}")] = None,
+    ticker: Annotated[
+        str, typer.Option(help="Download data for this stock or coin, such as NVDA, BTC or SOL/USDT@binance.")
+    ] = "",
+    model: Annotated[
+        list[str] | None, typer.Option(help=f"With --ticker: a model that votes. Repeatable. {MODEL_FORMS}")
+    ] = None,
     start: Annotated[str, typer.Option("--from", help="With --ticker: first day. Default: 90 days before --to.")] = "",
-    end: Annotated[str, typer.Option("--to", help="With --ticker: end, exclusive. Default: today.")] = "",
+    end: Annotated[str, typer.Option("--to", help="With --ticker: the day after the last day. Default: today.")] = "",
     news: Annotated[
         list[str] | None,
-        typer.Option(help="With --ticker: alpaca, finnhub or gdelt. Default: those with keys, or gdelt."),
+        typer.Option(
+            help="With --ticker: the news source (alpaca, finnhub or gdelt). Default: those whose API keys are set,"
+            " or else gdelt."
+        ),
     ] = None,
-    called: Annotated[str, typer.Option("--name", help="With --ticker: what the news calls it.")] = "",
+    called: Annotated[
+        str, typer.Option("--name", help="With --ticker: the name to search the news for, such as Nvidia.")
+    ] = "",
     instrument: Annotated[
-        list[str] | None, typer.Option(help="SYMBOL@venue; repeatable. Default: all in the archive.")
+        list[str] | None,
+        typer.Option(help="Instrument to trade, as SYMBOL@venue. Repeatable. Default: all in the archive."),
     ] = None,
-    mode: Annotated[str, typer.Option(help="consensus (the default), override or advisory.")] = "",
+    mode: Annotated[
+        str, typer.Option(help="How the vote and the rule combine: consensus (the default), override or advisory.")
+    ] = "",
     rule: Annotated[
         str,
-        typer.Option(help="Your strategy file, or a rule of `quorum strategy list`. Without --mode it trades alone."),
+        typer.Option(
+            help="Your strategy file, or a name from `quorum strategy list`. Without --mode, it trades without voters."
+        ),
     ] = "",
     archive: Annotated[
-        str, typer.Option(help="Folder or s3://BUCKET/PREFIX to fit the book to; '' for none.")
+        str,
+        typer.Option(
+            help="The data to fit the book to: a folder or s3://BUCKET/PREFIX. Pass '' for a book without data."
+        ),
     ] = "archive",
-    like: Annotated[Path | None, typer.Option(metavar="BOOK.yaml|RUN", help="Copy this book, or a run's.")] = None,
+    like: Annotated[
+        Path | None, typer.Option(metavar="BOOK.yaml|RUN", help="Copy the settings of this book or run.")
+    ] = None,
     overrides: Overrides = None,
-    full: Annotated[bool, typer.Option("--full", help="Write the same book with every setting.")] = False,
+    full: Annotated[
+        bool, typer.Option("--full", help="Write out every setting, with its default and a comment.")
+    ] = False,
     force: Annotated[bool, typer.Option("--force", help="Overwrite an existing file.")] = False,
 ) -> None:
-    """Write a short starter book, and book.schema.json for your editor.
+    """Write a starter book: the YAML file that describes what to trade and how.
 
-    The archive defines the instruments; bar length, currency, time limits and voters are fitted to it. Without texts in
-    it, or without an archive, only the price-based voter is asked. No voter needs a network.
-    A book with voters gets limits and breakers, and does not short spot. A rule that trades alone gets none.
-    Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
+    The book is fitted to your imported data (the archive), which determines its instruments, bar length, currency, time
+    limits and voters. All of these voters work offline, and without news only the price-based voter is used. A book
+    with voters also gets risk limits and breakers, and does not short spot instruments. A book whose rule trades alone
+    gets no limits.
 
-    The folder then counts as yours: its Python files run with your keys, without a question. See
-    docs/guides/security.md.
+    The command also writes book.schema.json, with which an editor can complete and check settings. If the instruments
+    would make the book longer than 30 lines, they go into BOOK.instruments.yaml.
+
+    The book's folder becomes trusted: Quorum runs the Python files in it without asking, and they have access to your
+    API keys. See docs/guides/security.md.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
 
-    With --ticker, it downloads daily prices, news and statements into archives/BOOK, and the models' vote decides.
-    No model is called yet. See docs/guides/ticker.md.
+    With --ticker, the command downloads daily prices, news and financial statements into archives/BOOK, and writes a
+    book in which the models' vote decides. No model is called yet. See docs/guides/ticker.md.
 
     Example: quorum new nvda.yaml --ticker NVDA --from 2025-01-01 --model anthropic:claude-haiku-4-5
 
-    With --like or --set, the book has no comments. A copy has no `accounts`.
+    --like copies the settings of another book or run, except for `accounts`. A book that is written with --like or
+    --set has no comments.
 
     Example: quorum new small.yaml --like runs/btc --set risk.order_pct=5
 
-    A name that ends in .py starts a strategy file instead, as a copy of --rule (default: rsi_reversion).
+    If the name ends in .py, the command writes a strategy file instead, as a copy of --rule (default: rsi_reversion).
 
     Example: quorum new mine.py --rule rsi_reversion
     """

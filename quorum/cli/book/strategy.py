@@ -78,16 +78,21 @@ def check(
     overrides: Overrides = None,
     archive: Archive = None,
     events: Annotated[int, typer.Option(min=1, help="Use at most this many market events.")] = 200_000,
-    within_s: Annotated[float, typer.Option("--within", min=1.0, max=86_400.0, help="Seconds to allow.")] = 600.0,
+    within_s: Annotated[
+        float, typer.Option("--within", min=1.0, max=86_400.0, help="Time limit of the check, in seconds.")
+    ] = 600.0,
 ) -> None:
-    """Check that a strategy gives the same answers in every run, after restarts, and whatever prices follow.
+    """Check that a strategy is deterministic, survives restarts and does not look ahead.
 
-    It is replayed twice, then with restarts, and with truncated and altered futures. No voter is asked. A strategy
-    file alone is tried on three synthetic weeks of BTC and ETH. Exits 2 if the file cannot be loaded, or takes too much
-    time or memory, and 1 if it fails on the data.
+    The strategy is backtested twice, then with restarts, and then with the later data cut off or altered. Its decisions
+    up to that point must not change. No voter is asked. A strategy file without a book is tested on three synthetic
+    weeks of BTC and ETH.
 
-    The file runs in a process without your environment variables. It is ordinary Python, and can still open your
-    files: read it first.
+    The exit code is 1 if the strategy fails on the data, and 2 if the file cannot be loaded or needs too much time or
+    memory.
+
+    The file runs in a process without your environment variables, but that is not a sandbox: it can still open your
+    files. Read someone else's strategy before you check it.
 
     Example: quorum strategy check rsi.yaml
     """
@@ -125,12 +130,12 @@ def check(
 
 @commands.command("trust")
 def trust(paths: Annotated[list[Path], typer.Argument(help="Python files that you have read, or folders.")]) -> None:
-    """Let code run with your keys on this machine.
+    """Allow Python files to run on this machine, where they can read your API keys.
 
-    A file is trusted exactly as it is now, wherever its text appears: also in a run or a topic. Do this on the other
-    machines of a cluster before you apply a changed file.
+    Trusting a file covers its exact current content, also where a run or a Kafka topic contains a copy. After an edit,
+    trust it again. In a cluster, do so on the other machines before you apply the changed book.
 
-    A folder is trusted for the files directly in it, also after edits, whenever a command or its book names them.
+    Trusting a folder covers the files directly in it, including later edits, whenever a command or a book names them.
 
     Example: quorum strategy trust rsi.py
     """

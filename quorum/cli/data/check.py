@@ -23,14 +23,15 @@ OUTLIERS = (
 
 
 def check(
-    archive: Annotated[str, typer.Argument(help="A folder, or s3://BUCKET/PREFIX; an archive or a lake.")],
-    strict: Annotated[bool, typer.Option("--strict", help="Exit 1 if there are faults.")] = False,
+    archive: Annotated[str, typer.Argument(help="The archive or lake to check: a folder or s3://BUCKET/PREFIX.")],
+    strict: Annotated[bool, typer.Option("--strict", help="Exit with code 1 if there are faults.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print all series and findings as JSON.")] = False,
 ) -> None:
-    """Find the gaps and other faults of an archive.
+    """Check imported data for gaps and other faults.
 
-    Faults are gaps, duplicates, spikes, clock skew, conflicting sources, and empty or unordered files. Outliers and
-    overlapping sources that agree are reported, but are no faults. Changes nothing.
+    Faults are gaps, duplicates, price spikes, clock skew, sources that contradict each other, and empty or unordered
+    files. Outliers and overlapping sources that agree are reported too, but do not count as faults. The command changes
+    nothing.
 
     \b
     Examples:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 Define = Annotated[
     list[str] | None,
     typer.Option(
-        help="FACT=VALUE: correct the definition, as in exchange=XTKS, kind=future, currency=GBp; repeatable."
+        help="Correct a fact about the instrument, as in exchange=XTKS, kind=future or currency=GBp. Repeatable."
     ),
 ]
 MAX_IN_FULL = 2

@@ -33,32 +33,42 @@ def download(
     what: Annotated[
         Literal["ohlcv", "trades", "funding", "news", "filings", "statements", "series"],
         typer.Argument(
-            help="ohlcv: bars; trades: every trade; funding: a perpetual's rates; news; filings and statements: from"
-            " SEC EDGAR; series: from FRED."
+            help="What to download: ohlcv (bars), trades, funding (a perpetual's rates), news, filings or statements"
+            " (from SEC EDGAR), or series (from FRED)."
         ),
     ],
-    symbol: Annotated[str, typer.Option(help="BTC/USDT; BTC/USDT:USDT for the perpetual; a ticker; FRED's id.")],
-    since: Annotated[str, typer.Option(help="Start, UTC: 2020-01-01; bars count by their close.")],
+    symbol: Annotated[
+        str,
+        typer.Option(
+            help="A pair (BTC/USDT), a perpetual (BTC/USDT:USDT), a stock (AAPL) or a FRED series (CPIAUCSL)."
+        ),
+    ],
+    since: Annotated[
+        str, typer.Option(help="Start in UTC, such as 2020-01-01. Bars are selected by their closing time.")
+    ],
     exchange: Annotated[
         str,
         typer.Option(
             "--exchange",
             "--source",
-            help="ccxt's name: binance, kraken. For stocks: yahoo, alpaca. For news: alpaca, finnhub, gdelt.",
+            help="Where to download from. For crypto, an exchange's id in ccxt, such as binance. For stocks, yahoo"
+            " or alpaca. For news, alpaca, finnhub or gdelt.",
         ),
     ] = "",
-    until: Annotated[str | None, typer.Option(help="End, UTC, exclusive. Default: a minute ago.")] = None,
-    into: Annotated[str, typer.Option(help="Archive: folder or s3://BUCKET/PREFIX.")] = "archive",
-    timeframe: Annotated[str, typer.Option(help="Bar length: 1m, 15m, 1h, 1d. Default: 1m; for stocks 1d.")] = "",
-    instrument: Annotated[str, typer.Option(help="Name in the archive. Default: SYMBOL@EXCHANGE.")] = "",
-    name: Annotated[str, typer.Option(help="What GDELT searches for: Nvidia, Bitcoin.")] = "",
+    until: Annotated[str | None, typer.Option(help="End in UTC, exclusive. Default: a minute ago.")] = None,
+    into: Annotated[str, typer.Option(help="The archive to write to: a folder or s3://BUCKET/PREFIX.")] = "archive",
+    timeframe: Annotated[
+        str, typer.Option(help="Bar length, such as 1m, 15m, 1h or 1d. Default: 1m, or 1d for stocks.")
+    ] = "",
+    instrument: Annotated[str, typer.Option(help="The instrument's id in the archive. Default: SYMBOL@EXCHANGE.")] = "",
+    name: Annotated[str, typer.Option(help="For news from GDELT: the name to search for, such as Nvidia.")] = "",
     define: Define = None,
 ) -> None:
     """Download prices, news, filings or figures into an archive.
 
-    Skips what the archive already has. Progress is saved per month of bars, week of news or hour of trades, so after
-    Ctrl-C the same command resumes. At the end, the whole period is checked for gaps. Minutes without a trade may have
-    no candle; such gaps are not filled.
+    Data that the archive already has is skipped. Progress is saved after each month of bars, week of news or hour of
+    trades, so the same command resumes after Ctrl-C. At the end, the whole period is checked for gaps. An exchange may
+    have no bar for a minute without trades, and Quorum does not invent one.
 
     \b
     A year of one-minute bars, and later the bars since then:

@@ -56,56 +56,103 @@ Paths = Annotated[
     list[Path], typer.Argument(help=f"Files or folders. A first word may say what they contain: {', '.join(KINDS)}.")
 ]
 InstrumentId = Annotated[
-    str, typer.Option(help="SYMBOL@venue, in which {symbol} and {file} are replaced. Default: {symbol}@file.")
+    str,
+    typer.Option(
+        help="Id of the instrument, as SYMBOL@venue. {symbol} stands for the symbol that was found, and {file}"
+        " for the file's name. Default: {symbol}@file."
+    ),
 ]
 Maps = Annotated[
-    list[str] | None, typer.Option("--map", help="OURS=THEIRS: name a column, or give its number; repeatable.")
+    list[str] | None,
+    typer.Option(
+        "--map", help="Say which column holds a field, by the column's name or number, as in close=Last. Repeatable."
+    ),
 ]
 ClockSkew = Annotated[
     str,
-    typer.Option(help="Milliseconds to add to receive times; auto measures how far the recorder's clock was behind."),
+    typer.Option(
+        help="Milliseconds to add to the receive times, if the recording machine's clock was behind. `auto`"
+        " estimates that from the data."
+    ),
 ]
 
 
 def import_(
     paths: Paths,
-    into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")] = Path("archive"),
+    into: Annotated[Path, typer.Option(help="Folder of the archive. It is created if necessary.")] = Path("archive"),
     instrument: InstrumentId = "",
     define: Define = None,
     maps: Maps = None,
-    interval: Annotated[str, typer.Option(help="Bar length: 15s, 1m, 4h, 1d.")] = "",
+    interval: Annotated[str, typer.Option(help="Bar length, such as 15s, 1m, 4h or 1d.")] = "",
     time_is: Annotated[
-        Literal["auto", "open", "close"], typer.Option(help="Whether a bar's time is its open or its close.")
+        Literal["auto", "open", "close"], typer.Option(help="Whether a bar's timestamp marks its open or its close.")
     ] = "auto",
-    time_format: Annotated[str, typer.Option(help="Format of unusual or ambiguous times: '%m/%d/%Y %H:%M'.")] = "",
-    tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York, UTC+2.")] = "",
-    key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: their symbols, or the market.")] = "",
-    source: Annotated[str, typer.Option(help="Author or publisher of texts without one.")] = "",
-    known_at: Annotated[str, typer.Option(help="When documents became known: 2025-01-31T16:30-05:00.")] = "",
-    embeddings: Annotated[Literal["minilm", "titan"] | None, typer.Option(help="Model for documents.")] = None,
-    symbol: Annotated[str, typer.Option(help="Symbols to take from a file with several: FB,META.")] = "",
-    decimal: Annotated[Literal[".", ","] | None, typer.Option(help="Decimal mark, if 1,234 could be either.")] = None,
-    encoding: Annotated[str, typer.Option(help="Encoding of the file, if it is not recognized: gbk, cp1251.")] = "",
+    time_format: Annotated[
+        str, typer.Option(help="Format of unusual or ambiguous timestamps, such as '%m/%d/%Y %H:%M'.")
+    ] = "",
+    tz: Annotated[
+        str, typer.Option(help="Time zone of timestamps that state none, such as America/New_York or UTC+2.")
+    ] = "",
+    key: Annotated[
+        str,
+        typer.Option(
+            help="What the texts are about, such as BTC. Default: their own symbols, or else the whole market."
+        ),
+    ] = "",
+    source: Annotated[str, typer.Option(help="Author or publisher to record for texts that name none.")] = "",
+    known_at: Annotated[
+        str, typer.Option(help="When the documents became public, such as 2025-01-31T16:30-05:00.")
+    ] = "",
+    embeddings: Annotated[
+        Literal["minilm", "titan"] | None,
+        typer.Option(help="For documents: the embedding model with which they are searched."),
+    ] = None,
+    symbol: Annotated[
+        str, typer.Option(help="Import only these symbols from a file that has several, as in FB,META.")
+    ] = "",
+    decimal: Annotated[
+        Literal[".", ","] | None, typer.Option(help="The decimal mark, if a number such as 1,234 is ambiguous.")
+    ] = None,
+    encoding: Annotated[
+        str, typer.Option(help="Character encoding, such as gbk or cp1251, if it is not recognized.")
+    ] = "",
     clock_skew: ClockSkew = "auto",
     delay_ms: Annotated[
-        int, typer.Option(help="Delay from event to receipt, if the source doesn't record it.", min=0)
+        int,
+        typer.Option(
+            help="Milliseconds from an event until you could know it, if the file has no receive times.", min=0
+        ),
     ] = 0,
-    depth: Annotated[int, typer.Option(help="Levels of the order book to keep.", min=1, max=MAX_LEVELS)] = 1,
-    keep_suspicious: Annotated[bool, typer.Option("--keep-suspicious", help="Keep trades that LEAN flags.")] = False,
-    start: Annotated[str | None, typer.Option("--from", help="Start, UTC: 2017-03-01.")] = None,
-    end: Annotated[str | None, typer.Option("--to", help="End, UTC, exclusive.")] = None,
-    max_lost_pct: Annotated[float, typer.Option(help="Share of a file's rows that may be lost.", min=0, max=100)] = 1.0,
-    check: Annotated[bool, typer.Option("--check", help="Report only; write nothing.")] = False,
+    depth: Annotated[int, typer.Option(help="Number of order book levels to keep.", min=1, max=MAX_LEVELS)] = 1,
+    keep_suspicious: Annotated[
+        bool,
+        typer.Option(
+            "--keep-suspicious", help="Keep the trades that data in QuantConnect's LEAN format marks as suspicious."
+        ),
+    ] = False,
+    start: Annotated[
+        str | None, typer.Option("--from", help="Import only data from this time on, in UTC, such as 2017-03-01.")
+    ] = None,
+    end: Annotated[str | None, typer.Option("--to", help="Import only data before this time, in UTC.")] = None,
+    max_lost_pct: Annotated[
+        float,
+        typer.Option(help="Refuse a file if more than this percentage of its rows would be dropped.", min=0, max=100),
+    ] = 1.0,
+    check: Annotated[bool, typer.Option("--check", help="Print the report, but write nothing.")] = False,
     as_json: Annotated[bool, typer.Option("--json", help="Print each report as a line of JSON.")] = False,
 ) -> None:
     """Import market data or texts, and report faults in them.
 
-    The format is recognized, and what a file does not tell is asked. Each instrument's definition is printed, and
-    stored for the books that trade it; --define corrects it.
-    The report counts dropped rows, duplicates, gaps, outliers and clock skew; it is printed, and saved as JSON in the
-    archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
-    come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
-    many rows or mix symbols, or if an option has no effect.
+    The command converts your files into an archive, the folder from which backtests read. It recognizes the format, and
+    asks about anything that a file leaves open. It also prints and stores each instrument's definition, such as its
+    currency and exchange. Use --define to correct that.
+
+    A report counts dropped rows, duplicates, gaps, outliers and clock skew. It is printed, and saved as JSON in the
+    archive's folder `_reports`.
+
+    Importing a file again replaces its earlier import, and empty files are skipped. All files in one command should
+    come from the same source. Nothing is written if a file is unreadable, would lose too many rows or would mix
+    symbols, or if you give an option that has no effect.
     """
     from quorum.archive.importers.settings import Settings, parse_interval
 

@@ -27,9 +27,14 @@ SHOWN_REFUSALS = 50
 
 def schema(
     ctx: typer.Context,
-    event: Annotated[str, typer.Argument(metavar="[EVENT]", help="An event's name; omit it to list them.")] = "",
+    event: Annotated[
+        str, typer.Argument(metavar="[EVENT]", help="Name of an event type. Omit it to list all types.")
+    ] = "",
     validate: Annotated[
-        Path | None, typer.Option(metavar="FILE", help="Validate JSON lines, one event per line; may be gzipped (.gz).")
+        Path | None,
+        typer.Option(
+            metavar="FILE", help="Validate this file, which has one JSON event per line. It may be gzipped (.gz)."
+        ),
     ] = None,
     out: Annotated[Path | None, typer.Option(metavar="DIR", help="Write all schemas to DIR/schemas/.")] = None,
     check: Annotated[
@@ -38,8 +43,9 @@ def schema(
 ) -> None:
     """Print an event's JSON Schema, or validate a file of events.
 
-    --validate checks types, bounds, unknown fields and times, which must not be in the future, as Quorum's readers do.
-    Each refusal names line, event, field and reason. It exits with 1 if any event is refused.
+    --validate applies the checks that Quorum applies to incoming events: types, bounds, unknown fields, and timestamps
+    in the future. For each invalid event, it prints the line, the field and the reason. The exit code is 1 if any event
+    is invalid.
 
     \b
     Examples:

@@ -14,21 +14,24 @@ from quorum.schemas.errors import QueryError
 
 
 def sql(
-    statement: Annotated[str, typer.Argument(help="One read-only statement; - reads it from standard input.")] = "",
+    statement: Annotated[
+        str, typer.Argument(help="One read-only SQL statement. Pass - to read it from standard input.")
+    ] = "",
     lake: Annotated[str, typer.Option(help="Folder or s3://BUCKET/PREFIX of a lake.", metavar="WHERE")] = "",
     run: Annotated[Path | None, typer.Option(help="Folder of a run.", metavar="RUN")] = None,
-    query: Annotated[str, typer.Option(help="Run a built-in query by name; `list` shows them.")] = "",
+    query: Annotated[str, typer.Option(help="Run the built-in query of this name. `list` shows their names.")] = "",
     form: Annotated[
-        Literal["table", "csv", "json", "parquet"], typer.Option("--format", help="json: one object per line.")
+        Literal["table", "csv", "json", "parquet"],
+        typer.Option("--format", help="Output format. `json` writes one object per line."),
     ] = "table",
     out: Annotated[Path | None, typer.Option(help="Output file. Default: standard output.")] = None,
-    limit: Annotated[int, typer.Option(min=1, help="Maximum number of rows in a table.")] = 200,
+    limit: Annotated[int, typer.Option(min=1, help="Maximum number of rows to show in a table.")] = 200,
 ) -> None:
     """Query a lake or a run with read-only SQL (DuckDB).
 
-    Every topic and every event type is a view. `show tables` lists the views, `describe order_filled` the columns of
-    one. Times are in ns; utc(observed_at) makes a timestamp. On a lake, filter by year, month, day and hour, or by
-    observed_at, to read only those hours.
+    Every topic and every event type is a view. `show tables` lists the views, and `describe order_filled` lists a
+    view's columns. Times are nanoseconds since 1970, which utc(observed_at) converts to a timestamp. A query on a lake
+    is faster if it filters by observed_at, or by year, month, day and hour, because only those hours are read.
 
     Example: quorum data sql "select key, count(*) from trade_ticked group by key" --lake s3://bucket/lake
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorum.streams.journal.registry import Registry
     from quorum.streams.ops.changes import Start
 
-FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to apply.")
+FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to start or change.")
 commands = typer.Typer(
     help="Start, change, export or retire running books. `quorum status` lists them.", rich_markup_mode=None
 )
@@ -37,7 +37,13 @@ def apply(
     files: Annotated[list[Path], FILES],
     overrides: Overrides = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
-    edits: Annotated[bool, typer.Option("--edits", help="Apply only the files' edits, as a restart does.")] = False,
+    edits: Annotated[
+        bool,
+        typer.Option(
+            "--edits",
+            help="Apply only what you edited in the files, as a restart does. Other changes to the running book stay.",
+        ),
+    ] = False,
     reason: Reason = "",
     operator: Operator = "",
     yes: Yes = False,
@@ -45,9 +51,11 @@ def apply(
 ) -> None:
     """Start books, or change running ones without a restart.
 
-    Shows the changes to settings, positions and orders, and asks first. Workers on this machine may then run the
-    Python files that the books name. A change to risk, breakers, rag or accounts needs --reason. Exits with 2 if
-    the books cannot be applied, also with --dry-run.
+    The command shows how settings, positions and orders would change, and asks you to confirm. Applying a book also
+    allows the workers on this machine to run the Python files that it names.
+
+    A change to the sections `risk`, `breakers`, `rag` or `accounts` needs --reason. The exit code is 2 if the books
+    cannot be applied, also with --dry-run.
 
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
@@ -101,12 +109,15 @@ def _send_all(requests: Sequence[Command], wait_s: float) -> None:
 @commands.command("show")
 def show(
     book: BookName,
-    code: Annotated[Path | None, typer.Option(metavar="DIR", help="Write its Python files there instead.")] = None,
+    code: Annotated[
+        Path | None, typer.Option(metavar="DIR", help="Extract the Python code that the book has run into this folder.")
+    ] = None,
 ) -> None:
     """Print a running book as YAML, defaults included.
 
-    --code writes every version of the Python files that the book has run, each into a folder named after its digest,
-    and prints their paths, oldest first. They come from the log: read them before you trust or run them.
+    With --code, the command instead extracts every version of the Python files that the book has run. Each version goes
+    into a folder that is named after its hash, and the paths are printed oldest first. The files come from the log, so
+    read them before you trust or run them.
 
     Example: quorum books show btc >btc.yaml && quorum books show btc --code .
     """
@@ -139,7 +150,7 @@ def _write_code(book: str, out: Path) -> None:
     for code in files:
         path, source = out / _path_of(code), code.source.encode()
         if path.exists() and path.read_bytes() != source:
-            raise QuorumError(f"{path}: exists with another text; choose another folder with --code")
+            raise QuorumError(f"{path}: already exists with different content; choose another folder with --code")
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(source)
         say(path)
@@ -156,9 +167,9 @@ def backup(
     book: BookName,
     out: Annotated[Path, typer.Option(help="Folder to write; an earlier backup there is brought up to date.")],
 ) -> None:
-    """Copy the whole log of `quorum paper` while it runs.
+    """Back up the whole log of a book that runs with `quorum paper`, without stopping it.
 
-    To restore it, copy the backup to the place of the book's folder. See docs/guides/server.md.
+    To restore the book, put a copy of the backup where the book's folder was. See docs/guides/server.md.
 
     Example: quorum books backup btc --out /mnt/backup/btc
     """
@@ -179,7 +190,7 @@ def backup(
 def export(
     book: BookName,
     out: Annotated[Path, typer.Option(help="Folder to write; an existing run there is replaced.")],
-    lake: Annotated[str, typer.Option(metavar="PLACE", help="Read this lake instead; it needs no broker.")] = "",
+    lake: Annotated[str, typer.Option(metavar="PLACE", help="Read the log from this lake, without Kafka.")] = "",
 ) -> None:
     """Write a live book's log to a folder, for `quorum audit`.
 
@@ -209,7 +220,9 @@ def export(
 
 @commands.command("retire")
 def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
-    """Retire a book without positions or orders. Its log stays; its name can't be reused.
+    """End a running book for good.
+
+    The book must have no positions or open orders. Its log is kept, and its name cannot be used again.
 
     Example: quorum books retire btc --reason "replaced by btc-2"
     """
@@ -231,7 +244,8 @@ def rename(
 ) -> None:
     """Continue a book under a new name.
 
-    Retires the book, which must have no positions or orders, and starts a new one with its settings and cash.
+    The command retires the book, and starts a new book with the same settings and cash. The book must have no positions
+    or open orders.
 
     Example: quorum books rename btc btc-2
     """
@@ -245,7 +259,8 @@ def rename(
     event_log = log_of(book)
     if isinstance(event_log, EmbeddedLog):
         raise QuorumError(
-            f"{book} runs by `quorum paper`; retire it, and start its file with another `name` and `cash`"
+            f"{book} runs with `quorum paper`, which cannot rename it; retire it, change `name` and `cash`"
+            " in its file, and start that again"
         )
     registry = loaded_registry(event_log)
     settings = registry.book(book)

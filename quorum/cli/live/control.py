@@ -25,9 +25,9 @@ from quorum.cli.options import (
 from quorum.cli.printing import confirm
 from quorum.schemas.errors import QuorumError
 
-INSTRUMENT = typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")
-ID = typer.Argument(metavar="ID", help="From `quorum control pending`; a unique prefix is enough.")
-KIND = typer.Option(help="What ID names. Needed only if it fits several kinds.")
+INSTRUMENT = typer.Argument(metavar="INSTRUMENT", help="The instrument as SYMBOL@venue, spelled as in the book.")
+ID = typer.Argument(metavar="ID", help="An id from `quorum control pending`. A unique prefix is enough.")
+KIND = typer.Option(help="Whether ID is a trade, a text or a lesson. Needed only if that is ambiguous.")
 Kind = Literal["trade", "text", "lesson"]
 
 commands = typer.Typer(help="Pause, resume or kill a running book; approve what waits for you.", rich_markup_mode=None)
@@ -35,10 +35,11 @@ commands = typer.Typer(help="Pause, resume or kill a running book; approve what 
 
 @commands.command("pause")
 def pause(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
-    """Block new risk; exits and stops keep working.
+    """Stop a book from opening or enlarging positions. Exits and stops keep working.
 
-    Exit codes: 0 in effect; 2 refused; 3 no cluster answered, nothing was sent; 5 in the journal, but not yet processed
-    by the desk; 7 sent, but not yet in the journal.
+    The exit code says how far the command got. 0: it is in effect. 2: it was refused. 3: Kafka did not answer, and
+    nothing was sent. 5: it is in the book's journal of inputs, but the book has not processed it yet. 7: it was sent,
+    but has not reached the journal yet.
 
     Example: quorum control pause my --reason "central bank speaks at 14:00"
     """
@@ -47,7 +48,10 @@ def pause(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: 
 
 @commands.command("resume")
 def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0) -> None:
-    """Allow new risk after a pause, a kill or a tripped breaker.
+    """Allow entries again after a pause, a kill or a tripped breaker.
+
+    Resuming resets every breaker. Losses are then measured from the current equity, so the book can lose up to its
+    limits again.
 
     Example: quorum control resume my --reason "the feed is back"
     """
@@ -58,8 +62,9 @@ def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
 def kill(book: BookName, reason: Reason = "", operator: Operator = "", yes: Yes = False, wait_s: Wait = 30.0) -> None:
     """Cancel all orders and close all positions at the market.
 
-    The book opens nothing until `resume`. Whatever the venue still has in the book's instruments is named. Exit codes:
-    those of `pause`, and 6 if an order or a holding is left that may be the book's.
+    The book opens nothing until you resume it. The command lists any holdings and orders that the venue still has in
+    the book's instruments. The exit code is 6 if one of them may belong to the book. The other exit codes are those of
+    `quorum control pause`.
 
     Example: quorum control kill my --yes --reason "wrong prices"
     """
@@ -75,15 +80,18 @@ def write_off(
     book: BookName,
     instrument: Annotated[str, INSTRUMENT],
     *,
-    price: Annotated[float, typer.Option(min=0, help="Book it as closed at this price; 0 if it is worthless.")],
+    price: Annotated[
+        float, typer.Option(min=0, help="Record the position as closed at this price. Use 0 if it is worthless.")
+    ],
     reason: Reason = "",
     operator: Operator = "",
     wait_s: Wait = 30.0,
 ) -> None:
-    """Take a position out of a real book without a trade.
+    """Remove a position from a book with a real account, without trading it.
 
-    Use it if the venue has delisted the instrument, or the position has left the account. Its orders are canceled,
-    the stop too, and whatever the account still holds is yours. The executor must run. Exit codes: those of `kill`.
+    Use this command if the venue has delisted the instrument, or the position has left the account. The position's
+    orders are canceled, including its stop, and Quorum no longer manages whatever the account still holds. The book's
+    executor must be running. The exit codes are those of `quorum control kill`.
 
     Example: quorum control write-off my SOL/USDT@binance --price 0 --reason "delisted"
     """
@@ -93,15 +101,21 @@ def write_off(
 @commands.command("limits")
 def limits(
     book: BookName,
-    changes: Annotated[list[str], typer.Argument(metavar="LIMIT=NUMBER...", help="Limits of the section `risk`.")],
+    changes: Annotated[
+        list[str],
+        typer.Argument(
+            metavar="LIMIT=NUMBER...", help="New values for limits of the section `risk`, as in order_pct=5."
+        ),
+    ],
     reason: Reason,
     operator: Operator = "",
     wait_s: Wait = 10.0,
 ) -> None:
-    """Change risk limits; the log records who did it and why.
+    """Change the risk limits of a running book. The log records who did it and why.
 
-    A limit can be tightened, and loosened as far as the book allows (docs/guides/books.md). For breakers, `rag` and all
-    other settings, use `quorum books apply`. Exit codes: those of `pause`.
+    You can always tighten a limit. You can loosen it up to its value in the book, or as far as `risk.may_rise_to` and
+    `risk.may_fall_to` allow (docs/guides/books.md). To change breakers or any other setting, use `quorum books apply`.
+    The exit codes are those of `quorum control pause`.
 
     Example: quorum control limits my order_pct=5 --reason "thin holiday market"
     """
@@ -115,7 +129,9 @@ def _limit(text: str) -> tuple[str, float]:
 
     name, _, value = text.removeprefix("risk.").partition("=")
     if name not in NUMERIC_LIMITS:
-        raise QuorumError(f"{name!r} is none of {', '.join(NUMERIC_LIMITS)}; for others, use `quorum books apply`")
+        raise QuorumError(
+            f"{name!r} is none of {', '.join(NUMERIC_LIMITS)}; for other settings, use `quorum books apply`"
+        )
     try:
         return name, float(value)
     except ValueError:
@@ -128,26 +144,33 @@ def trade(
     book: BookName,
     instrument: Annotated[str, INSTRUMENT],
     side: Annotated[
-        Literal["long", "short", "flat", "auto"], typer.Argument(metavar="SIDE", help="long, short, flat or auto.")
+        Literal["long", "short", "flat", "auto"],
+        typer.Argument(
+            metavar="SIDE",
+            help="The position that you want: long, short or flat. `auto` lets the strategy enter again.",
+        ),
     ],
     *,
     max_quantity: Annotated[
-        float | None, typer.Option(help="Open no more than this; default: the book's size.")
+        float | None, typer.Option(help="Maximum quantity to open. Default: the book's usual size.")
     ] = None,
-    limit: Annotated[float | None, typer.Option(help="Worst price to enter at; default: the market.")] = None,
-    stop: Annotated[float | None, typer.Option(help="Stop price; required unless the book sets stop_atr.")] = None,
-    target: Annotated[float | None, typer.Option(help="Price at which to take the profit.")] = None,
+    limit: Annotated[float | None, typer.Option(help="Limit price of the entry. Default: a market order.")] = None,
+    stop: Annotated[
+        float | None, typer.Option(help="Stop-loss price. An entry needs it unless the book sets strategy.stop_atr.")
+    ] = None,
+    target: Annotated[float | None, typer.Option(help="Take-profit price.")] = None,
     reason: Reason = "",
     operator: Operator = "",
     wait_s: Wait = 10.0,
 ) -> None:
     """Open, reverse or close a position by hand.
 
-    An entry needs `risk.manual_trades: true`, and all limits apply. The strategy leaves the position alone, and
-    trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
-    waiting for confirmation, not filled. `quorum control decline` takes the request back. See docs/guides/control.md.
+    To open a position, the book needs `risk.manual_trades: true`, and all risk limits apply. The strategy leaves a
+    manual position alone. Once that position is closed, the strategy trades again on its next signal. With `auto` as
+    the side, the strategy may enter again without a new signal, also after a stop-out.
 
-    `auto` lets the strategy enter again without a new signal, also after a stop.
+    The exit codes are those of `quorum control pause`. Code 0 means that the trade is approved or awaits confirmation,
+    not that it has filled. To withdraw the trade, use `quorum control decline`. See docs/guides/control.md.
 
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """
@@ -163,16 +186,21 @@ def trade(
 @commands.command("pending")
 def pending(
     book: BookOrRun,
-    kind: Annotated[Kind | None, typer.Option(help="Only this kind; `lesson` adds the win rates.")] = None,
+    kind: Annotated[
+        Kind | None, typer.Option(help="List only this kind of item. `lesson` also shows win rates.")
+    ] = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object, with the win rates.")] = False,
 ) -> None:
     """List the trades, texts and lessons that wait for a person.
 
-    Trades wait because of their size or a breaker, and lapse. Flagged texts are kept from the models until they are
-    approved. Lessons come with their evidence; those in force are listed too. Of a run, it lists the texts that nobody
-    decided, and all lessons.
+    A trade waits if it is large or a breaker asks for confirmation, and it expires if nobody approves it. A suspicious
+    text is withheld from the models until it is approved. A lesson is a proposed filter that rejects entries under
+    conditions in which the book has lost. Lessons are listed with their evidence, including those already in force.
 
-    Win rates are by the side, regime, weekday, hour and indicator pattern at the entry, and by the voters for it.
+    For a finished run, the command lists all lessons, and the suspicious texts on which nobody decided.
+
+    `--kind lesson` also shows the book's win rates, by the side, market regime, weekday, hour and indicator pattern of
+    the entry, and by the voters that supported it.
 
     \b
     Examples:
@@ -196,8 +224,9 @@ def approve(
 ) -> None:
     """Approve a waiting trade, text or lesson.
 
-    A trade is sent if risk still allows it. The models are asked about a text at once. A lesson makes risk refuse the
-    strategy's entries under its conditions until it expires. Exit codes: those of `pause`.
+    An approved trade is sent if it still passes the risk checks. An approved text is shown to the models at once. An
+    approved lesson rejects the strategy's entries that meet its conditions, until the lesson expires. The exit codes
+    are those of `quorum control pause`.
 
     Example: quorum control approve my 3fa9 --reason "checked with the venue"
     """
@@ -217,11 +246,13 @@ def decline(
 ) -> None:
     """Decline a trade, text or lesson, or take back a manual trade.
 
-    No model will see a declined text or repeats of it. A lesson ends, even if it is in force, and is not proposed again
-    for `lessons.ttl_days`. Exit codes: those of `pause`.
+    A declined trade is not sent. A declined text and its duplicates are never shown to a model. A declined lesson ends,
+    even if it is already in force, and is not proposed again for `lessons.ttl_days`. The exit codes are those of
+    `quorum control pause`.
 
-    For a manual trade that is unapproved or unfilled, ID is the whole ID of the request, which `trade` printed. What
-    has filled stays open, with its stop and target; `trade ... flat` closes it.
+    To withdraw a manual trade that is not yet approved or filled, give the full id that `quorum control trade` printed.
+    Any part that has filled stays open, with its stop and take-profit. To close that part, trade the instrument to
+    `flat`.
 
     Example: quorum control decline my 3fa9 --reason "too large"
     """
@@ -235,25 +266,31 @@ def learn(
     ctx: typer.Context,
     book: Annotated[str, typer.Argument(metavar="BOOK", help="A live book's name, a BOOK.yaml, or a run's path.")],
     overrides: Overrides = None,
-    archive: Annotated[str | None, typer.Option(help="For a BOOK.yaml: its archive. Default: the book's.")] = None,
-    start: Annotated[str | None, typer.Option("--from", help="For a BOOK.yaml: start, UTC.")] = None,
-    end: Annotated[str | None, typer.Option("--to", help="For a BOOK.yaml: end, UTC, exclusive.")] = None,
+    archive: Annotated[
+        str | None, typer.Option(help="For a BOOK.yaml: the data to backtest on. Default: the book's archive.")
+    ] = None,
+    start: Annotated[str | None, typer.Option("--from", help="For a BOOK.yaml: start of the backtest, in UTC.")] = None,
+    end: Annotated[
+        str | None, typer.Option("--to", help="For a BOOK.yaml: end of the backtest, in UTC, exclusive.")
+    ] = None,
     operator: Operator = "",
     wait_s: Wait = 30.0,
 ) -> None:
     """Learn from a book's losses, and propose lessons.
 
-    A lesson names conditions under which to refuse entries, found on earlier trades and tested on later ones. A live
-    book with `lessons.learn: true` reviews its trades now, and its lessons wait for `approve` unless it trusts them.
-    Exit codes: those of `pause`.
+    A lesson is a filter that rejects entries under certain conditions, such as short entries on Sundays. It is found in
+    the earlier trades and tested on the later trades. See docs/explanation/lessons.md.
 
-    A BOOK.yaml is backtested first, and a run is read from its log. Neither needs Kafka or changes anything: lessons
-    are printed as settings to paste. See docs/explanation/lessons.md.
+    A live book with `lessons.learn: true` reviews its trades at once. Its lessons wait for `quorum control approve`,
+    unless it sets `lessons.trust`. The exit codes are those of `quorum control pause`.
+
+    For a BOOK.yaml, which is backtested first, or for a finished run, the lessons are printed as settings that you can
+    paste into the book. That needs no Kafka and changes nothing.
 
     \b
     Examples:
       quorum control learn my
-      quorum control learn examples/btc.yaml
+      quorum control learn btc.yaml
     """
     from quorum.cli import lessons
 

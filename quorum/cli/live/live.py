@@ -22,28 +22,49 @@ if TYPE_CHECKING:
 Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
 Executor = Annotated[
     Literal["paper", "none"],
-    typer.Option(help="What fills orders. paper: the simulated exchange; none: your own program."),
+    typer.Option(
+        help="What fills the orders: `paper` is the simulated exchange, and `none` leaves it to your own program."
+    ),
 ]
-Name = Annotated[str, typer.Option("--worker", help="Unique worker name; keeps its partitions over a restart.")]
-Port = Annotated[int, typer.Option(min=0, max=65535, help="Port for /metrics, /healthz and /readyz; 0: off.")]
-Host = Annotated[str, typer.Option(help="Address to serve them on.")]
+Name = Annotated[
+    str,
+    typer.Option(
+        "--worker", help="Unique name of this worker, with which it keeps its Kafka partitions across a restart."
+    ),
+]
+Port = Annotated[int, typer.Option(min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 turns them off.")]
+Host = Annotated[str, typer.Option(help="Address on which metrics and health checks are served.")]
 Start = Annotated[
     Literal["earliest", "latest"],
-    typer.Option("--from", help="Where a new book, or a role without books, starts reading."),
+    typer.Option(
+        "--from",
+        help="Where in the input topics a new book starts to read. It also applies to roles that run no books.",
+    ),
 ]
 Processes = Annotated[
-    int | None, typer.Option(min=1, help="Maximum number of processes; default: by the usable cores and the books.")
+    int | None,
+    typer.Option(min=1, help="Maximum number of processes. The default depends on the number of cores and books."),
 ]
 
 History = Annotated[
     str,
     typer.Option("--warm-up", help="Archive or lake whose newest bars warm up the indicators.", metavar="ARCHIVE"),
 ]
-Lake = Annotated[str, typer.Option(help="Archive to this folder or s3://BUCKET/PREFIX.", metavar="WHERE")]
-Every = Annotated[float, typer.Option("--every", min=0.1, help="Maximum seconds between archived segments.")]
-Alerts = Annotated[Path | None, typer.Option(help="Deliver alerts by these routes.", metavar="ROUTES.yaml")]
+Lake = Annotated[
+    str, typer.Option(help="Keep a permanent copy of the topics in this folder or s3://BUCKET/PREFIX.", metavar="WHERE")
+]
+Every = Annotated[
+    float, typer.Option("--every", min=0.1, help="Maximum time between two writes to the lake, in seconds.")
+]
+Alerts = Annotated[
+    Path | None, typer.Option(help="Send alerts to the channels that this file defines.", metavar="ROUTES.yaml")
+]
 Feeds = Annotated[
-    str, typer.Option(help="Run the feeds that the books imply, and those of a file.", metavar="implied|FEEDS.yaml")
+    str,
+    typer.Option(
+        help="Also run data feeds. `implied` runs those that the books' instruments need, and a file adds more.",
+        metavar="implied|FEEDS.yaml",
+    ),
 ]
 
 
@@ -68,22 +89,26 @@ def live(
 ) -> None:
     """Trade live on Kafka, with all roles in one worker.
 
-    Runs until Ctrl-C. New books start. A running book, recognized by its name, takes only the edits of its file since
-    the last start: the command shows their effects, and asks. Other running books continue; see `quorum books`.
+    The command starts the given books, and runs until Ctrl-C. If a book of the same name is already running, only your
+    edits to its file since the last start are applied, after you have seen their effects and confirmed. Other running
+    books continue.
 
-    Connects to QUORUM_KAFKA_BOOTSTRAP (default 127.0.0.1:9092) and creates missing topics. After a stop or a crash, the
-    next process resumes where this one ended. --lake also archives all topics. --move ends the `quorum paper` of a
-    book, and continues it here with its history and positions; after a crash, repeat the command.
+    The command connects to the Kafka cluster in QUORUM_KAFKA_BOOTSTRAP (default 127.0.0.1:9092), and creates missing
+    topics. After a stop or a crash, the next start continues where this process ended.
+
+    --move stops a book that runs with `quorum paper`, and continues it on Kafka with its history and positions. If the
+    move is interrupted, repeat the command.
 
     For TLS and passwords, set QUORUM_KAFKA_SECURITY, QUORUM_KAFKA_CA_FILE, QUORUM_KAFKA_CERTIFICATE_FILE,
     QUORUM_KAFKA_KEY_FILE, QUORUM_KAFKA_SASL_MECHANISM, QUORUM_KAFKA_USERNAME and QUORUM_KAFKA_PASSWORD or
     QUORUM_KAFKA_PASSWORD_SECRET. QUORUM_KAFKA_NAMESPACE prefixes all topics. See docs/guides/security.md.
 
-    For tokens, set QUORUM_KAFKA_OAUTH_URL, QUORUM_KAFKA_OAUTH_SCOPE and QUORUM_KAFKA_OAUTH_EXTENSIONS, or
-    QUORUM_KAFKA_AWS_REGION. Topics follow QUORUM_KAFKA_REPLICAS, QUORUM_KAFKA_RETENTION_DAYS and
-    QUORUM_KAFKA_MAX_MESSAGE_BYTES. See docs/guides/own-cluster.md.
+    To log in to Kafka with OAuth, set QUORUM_KAFKA_OAUTH_URL, QUORUM_KAFKA_OAUTH_SCOPE and
+    QUORUM_KAFKA_OAUTH_EXTENSIONS. For AWS IAM, set QUORUM_KAFKA_AWS_REGION. To configure the topics, set
+    QUORUM_KAFKA_REPLICAS, QUORUM_KAFKA_RETENTION_DAYS and QUORUM_KAFKA_MAX_MESSAGE_BYTES. See
+    docs/guides/own-cluster.md.
 
-    Example: quorum live examples/btc.yaml --port 9100
+    Example: quorum live btc.yaml --port 9100
 
     Example: quorum live btc.yaml --warm-up s3://bucket/lake
 

@@ -29,12 +29,23 @@ STOPPED = "its positions stay open, and the same command continues it"
 UNCHANGED = "the file is not applied, and the book continues as it was"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""
-PagePort = Annotated[int | None, typer.Option(min=0, max=65_535, help="Of the web UI. Default: 8600, or a free one.")]
+PagePort = Annotated[
+    int | None, typer.Option(min=0, max=65_535, help="Port of the web UI. Default: 8600, or another free port.")
+]
 Lake = Annotated[
-    str, typer.Option(help="Where old events go as Parquet. Default: the book's folder.", metavar="DIR|s3://...")
+    str,
+    typer.Option(
+        help="Where older events are stored as Parquet files. Default: the folder of the book's log.",
+        metavar="DIR|s3://...",
+    ),
 ]
 VenueUrl = Annotated[
-    str, typer.Option("--venue-url", help="A test venue for prices and orders. It gets the keys.", metavar="URL")
+    str,
+    typer.Option(
+        "--venue-url",
+        help="Address of a test venue to use for prices and orders. Your venue keys are sent there.",
+        metavar="URL",
+    ),
 ]
 
 
@@ -42,27 +53,35 @@ def paper(
     ctx: typer.Context,
     file: Annotated[Path, typer.Argument(help="Book to start or continue.", metavar="BOOK.yaml")],
     overrides: Overrides = None,
-    feeds: Annotated[Path | None, typer.Option(help="Further feeds, such as news.", metavar="FEEDS.yaml")] = None,
+    feeds: Annotated[
+        Path | None, typer.Option(help="File that defines additional feeds, such as news.", metavar="FEEDS.yaml")
+    ] = None,
     warm_up: History = "",
     alerts: Alerts = None,
     lake: Lake = "",
     yes: Yes = False,
     port: PagePort = None,
-    metrics_port: Annotated[int, typer.Option(min=0, max=65_535, help="Port for /metrics and /healthz; 0: off.")] = 0,
+    metrics_port: Annotated[
+        int, typer.Option(min=0, max=65_535, help="Port for /metrics and /healthz. 0 turns them off.")
+    ] = 0,
     url: VenueUrl = "",
     confirm: Confirm = "",
     cannot_withdraw: CannotWithdraw = False,
 ) -> None:
     """Trade one book live in one process, with its feeds and web UI.
 
-    Needs no Kafka. An instrument such as BTC/USDT@binance implies its feed, and the book warms up from the venue's
-    history. Orders are filled on paper, unless the book names `accounts`: then it trades REAL MONEY, after you confirm.
+    Orders are filled by the simulated exchange, unless the book has `accounts`. In that case it trades REAL MONEY,
+    after you confirm.
 
-    Runs until Ctrl-C. The log is in ~/.local/state/quorum/paper/NAME, or below QUORUM_PAPER_DIR, and the same command
-    continues from it, also after a crash. If the file has changed, the command shows what would change, and asks.
-    `quorum status`, `control`, `books` and `why` work from another terminal. See docs/guides/paper.md.
+    The command needs no Kafka. It finds the price feed from each instrument's id, such as BTC/USDT@binance, and warms
+    up the indicators on the venue's recent history.
 
-    Example: quorum paper examples/live.yaml
+    The book runs until Ctrl-C, and the same command continues it later, also after a crash. If you have edited the
+    book, you see the changes and confirm them first. The log is in ~/.local/state/quorum/paper/NAME, or in
+    QUORUM_PAPER_DIR if that is set. From another terminal, you can use `quorum status`, `quorum control`, `quorum
+    books` and `quorum why`. See docs/guides/paper.md.
+
+    Example: quorum paper btc.yaml
 
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """

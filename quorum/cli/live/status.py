@@ -22,14 +22,17 @@ def status(
 ) -> None:
     """Show state, equity, positions and alerts of all books.
 
-    States: running, market closed, no prices, stale prices, halted (by a breaker), paused, killed, retired, stopped
-    (the desk failed), no worker (nothing runs it), behind (the desk lags or is not running), no venue (an executor,
-    real or paper, is missing or cut off). Money: paper, play (a testnet or a broker's paper account), REAL, or unknown
-    (your own executor). Equity is at the latest prices. Today's PnL starts at midnight UTC.
+    A book's state is running, market closed, no prices, stale prices, paused, killed or retired, or names a problem.
+    `halted` means that a breaker has tripped, and `stopped` that the trading logic has failed. `no worker` means that
+    no process runs the book, and `behind` that its inputs are processed late or not at all. `no venue` means that the
+    executor, which places or simulates the orders, is missing or disconnected.
 
-    Reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, and otherwise the books of `quorum paper`
-    and of a local broker that has Quorum's topics. Warns of topic settings that can lose records. Changes nothing.
-    Updates until Ctrl-C on a terminal; otherwise prints once.
+    A book's money is `paper` (simulated), `play` (a testnet or a broker's paper account), `REAL`, or `unknown` (your
+    own executor). Equity is valued at the latest prices, and today's PnL counts from midnight UTC.
+
+    The command reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set. Otherwise it shows the books of
+    `quorum paper`, and those on a local Kafka broker. It changes nothing, but warns of topic settings that can lose
+    records. In a terminal the table updates until Ctrl-C, and in a pipe it is printed once.
 
     Example: quorum status --json
     """

@@ -22,18 +22,28 @@ if TYPE_CHECKING:
 
 def arena(
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book with the market, limits and voters.")],
-    model: Annotated[list[str] | None, typer.Option(help=f"Enter another voter; repeatable. {MODEL_FORMS}")] = None,
-    prompt: Annotated[
-        list[str] | None, typer.Option(help="Also enter each model with this prompt; repeatable.")
+    model: Annotated[
+        list[str] | None, typer.Option(help=f"Add this model to the comparison. Repeatable. {MODEL_FORMS}")
     ] = None,
-    samples: Annotated[int, typer.Option(min=1, max=100, help="How often each question is asked.")] = 3,
-    protocol: Annotated[str, typer.Option(help="Use a benchmark's dates and rules: stockbench.")] = "",
+    prompt: Annotated[list[str] | None, typer.Option(help="Also test each model with this prompt. Repeatable.")] = None,
+    samples: Annotated[int, typer.Option(min=1, max=100, help="Number of times that each question is asked.")] = 3,
+    protocol: Annotated[str, typer.Option(help="Use the dates and rules of a published benchmark: stockbench.")] = "",
     cutoff: Annotated[
-        list[str] | None, typer.Option(help="MODEL=DATE, the end of its training. Also tests its memory.")
+        list[str] | None,
+        typer.Option(
+            help="End of a model's training data, as MODEL=DATE. Also tests whether it remembers earlier prices."
+        ),
     ] = None,
-    questions: Annotated[int, typer.Option(min=30, max=5000, help="Questions on each side of a cut-off.")] = 200,
-    budget_usd: Annotated[str, typer.Option(help="Cap on all model calls of this arena and its resumes.")] = "",
-    estimate: Annotated[bool, typer.Option("--estimate", help="Print the cost; make no calls.")] = False,
+    questions: Annotated[
+        int, typer.Option(min=30, max=5000, help="Number of questions before and after the --cutoff date in that test.")
+    ] = 200,
+    budget_usd: Annotated[
+        str,
+        typer.Option(
+            help="Maximum spending on model calls, in USD, including what earlier starts of this arena spent."
+        ),
+    ] = "",
+    estimate: Annotated[bool, typer.Option("--estimate", help="Print the expected cost, and call no model.")] = False,
     overrides: Overrides = None,
     archive: Archive = None,
     start: Start = None,
@@ -42,15 +52,18 @@ def arena(
     cassette: Annotated[
         Path | None, typer.Option(help="Folder of recorded answers. Default: the book's, or one in --out.")
     ] = None,
-    workers: Annotated[int | None, typer.Option(min=1, help="Processes that replay. Default: one per core.")] = None,
+    workers: Annotated[
+        int | None, typer.Option(min=1, help="Number of processes for the backtests. Default: one per core.")
+    ] = None,
     as_json: AsJson = False,
 ) -> None:
     """Compare models, prompts and agents, and write a leaderboard.
 
-    Each voter trades the book alone, beside their consensus, a coin, and buy and hold. The price comes first, and
-    nothing is spent without --budget-usd. Repeat the command to resume. Exits 1 if answers or results are missing.
+    The book is backtested once for each voter, with that voter as the only one. The leaderboard compares them with
+    their consensus, a coin toss, and buy and hold. The cost of the model calls is shown first, and nothing is spent
+    without --budget-usd. Repeat the command to resume. The exit code is 1 if answers or results are missing.
 
-    Example: quorum arena examples/btc.yaml --model ollama:qwen3:8b --model openai:gpt-5-mini --estimate
+    Example: quorum arena btc.yaml --model ollama:qwen3:8b --model anthropic:claude-haiku-4-5 --estimate
     """
     from quorum.cli.backtest.matrix import pool_of
     from quorum.reports.pages.arena import PAGE

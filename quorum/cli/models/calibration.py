@@ -24,14 +24,14 @@ def calibration(
     runs: Annotated[list[Path], typer.Argument(metavar="RUN", help="Folders of runs, with full logs.")],
     by: Annotated[list[str] | None, typer.Option(help="Split by instrument, timeframe or regime. Repeatable.")] = None,
     as_json: Annotated[
-        bool, typer.Option("--json", help="Print JSON: calibration by model, or the rows of --by.")
+        bool, typer.Option("--json", help="Print the results as JSON, by model or by the groups of --by.")
     ] = False,
 ) -> None:
     """Show how reliable each model's confidence was.
 
-    Prints accuracy, profit factor, excursions, Brier score and reliability curve of each model and of the vote. A
-    prediction is a BUY or SELL whose horizon has ended; it was right if the price moved that way. Several runs are
-    evaluated together.
+    A prediction is a BUY or SELL whose horizon has ended, and it was right if the price moved that way. For each model
+    and for the vote, the command prints accuracy, profit factor, favorable and adverse excursions, and the Brier score.
+    A reliability curve compares stated confidence with the actual hit rate. Several runs are pooled.
 
     Example: quorum models calibration runs/2017 runs/2022 --by regime --by timeframe
     """

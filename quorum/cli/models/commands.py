@@ -6,7 +6,7 @@ import typer
 
 from quorum.cli.models import arena, calibration, configured, dataset, record, train, versions
 
-commands = typer.Typer(help="Test and record a book's models; train your own, and let it earn its vote step by step.")
+commands = typer.Typer(help="Test, record and compare models; train your own, and introduce it in stages.")
 commands.command("list")(configured.listed)
 commands.command("test")(configured.try_each)
 commands.command("record")(record.record)

@@ -27,21 +27,31 @@ _FAILED = "failed: "
 
 def listed(
     ctx: typer.Context,
-    which: Annotated[str, typer.Argument(metavar="[BOOK.yaml|VERSION]", help="Default: all registered versions.")] = "",
+    which: Annotated[
+        str,
+        typer.Argument(
+            metavar="[BOOK.yaml|VERSION]",
+            help="A book, or the name of a registered version. Default: all registered versions.",
+        ),
+    ] = "",
     overrides: Overrides = None,
     registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
     candidates: Annotated[
-        str, typer.Option(help="Show the candidates of a live book or a run.", metavar="BOOK|RUN")
+        str, typer.Option(help="Show the models on trial in this live book or run.", metavar="BOOK|RUN")
     ] = "",
     as_json: AsJson = False,
 ) -> None:
-    """List a book's models or candidates, or your registered versions.
+    """List a book's models, its models on trial, or the models that you have trained.
 
-    A book's models come with their caps, parameters and prices in USD per million tokens. Versions are listed oldest
-    first, and their digests are checked. A version's name shows what it was made from, and how it measured.
-    Candidates come with their stage and record, and what keeps them from a promotion.
+    Given a book, the command lists its models with their parameters, spending limits and prices in USD per million
+    tokens.
 
-    Example: quorum models list examples/btc.yaml
+    Without an argument, it lists the versions that you saved with `quorum models register`, oldest first, and verifies
+    their hashes. Given a version's name, it shows how that version was trained and how it scored.
+
+    --candidates lists a book's models on trial, with their stage, their track record and what prevents their promotion.
+
+    Example: quorum models list btc.yaml
 
     Example: quorum models list smol-3fa9c2d1
 
@@ -111,17 +121,18 @@ def try_each(
 ) -> None:
     """Send one tiny question to each of a book's models.
 
-    Shows each answer with its latency and cost. Prints the worst-case cost and asks before spending money. The book's
-    spending caps apply. Exits 1 if a model fails.
+    Use this command to check API keys and endpoints. It prints the worst-case cost and asks before it spends money,
+    within the book's spending limits. It then shows each answer with its latency and cost. The exit code is 1 if a
+    model fails.
 
-    Example: quorum models test examples/btc.yaml --model words
+    Example: quorum models test btc.yaml
     """
     from quorum.connectors.models.probe import question_of, voters_of, worst_of
     from quorum.storage.book.files import admit_book, read_settings
 
     read = admit_book(read_settings(book, overrides), book)
     if not read.models:
-        raise QuorumError(f"book {read.name} has no models to test")
+        raise QuorumError(f"book {read.name} has no models to test; define one under `models`")
     names = [one_of(sorted(read.models), model, "model")] if model else list(read.models)
     question = question_of(read, within_s)
     worst = worst_of(read, names, question)

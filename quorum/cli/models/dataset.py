@@ -22,27 +22,34 @@ def export(
     out: Annotated[Path, typer.Option(help="New folder for the files.")],
     form: Annotated[
         Literal["chat", "openai", "bedrock"],
-        typer.Option("--format", help="openai and bedrock: the service's training format; chat: includes outcomes."),
+        typer.Option(
+            "--format",
+            help="`openai` and `bedrock` are those services' training formats. `chat` also includes the outcomes.",
+        ),
     ] = "chat",
     share: Annotated[
         float | None,
         typer.Option(
-            "--validation-share", min=0.0, max=0.9, help="Share of questions for validation, the newest; 0: none. [0.1]"
+            "--validation-share",
+            min=0.0,
+            max=0.9,
+            help="Share of the questions, the newest, to keep for validation. 0 keeps none. Default: 0.1.",
         ),
     ] = None,
     split_at: Annotated[
-        str | None, typer.Option(help="Start of the validation period, UTC, instead of a share.")
+        str | None, typer.Option(help="Start of the validation period, in UTC. Use it instead of --validation-share.")
     ] = None,
     only: Annotated[
-        Literal["correct", "all"], typer.Option(help="correct: only answers that the price confirmed.")
+        Literal["correct", "all"],
+        typer.Option(help="With `correct`, export only answers that the later price move confirmed."),
     ] = "all",
-    model: Annotated[str, typer.Option(help="Only this model's answers, by its name in the book.")] = "",
+    model: Annotated[str, typer.Option(help="Export only the answers of this model, by its name in the book.")] = "",
 ) -> None:
-    """Write questions, answers and outcomes as JSON lines.
+    """Export a run's questions, answers and outcomes as a dataset for fine-tuning.
 
-    They are split by time into train.jsonl and validation.jsonl. Each question appears once, as the model read it. A
-    gap of the longest horizon separates training from validation, so that no outcome overlaps. manifest.json contains
-    counts and digests. The same runs give the same bytes.
+    The examples are split by time into train.jsonl and validation.jsonl. Each question appears once, as the model read
+    it. The two sets are separated by a gap as long as the longest prediction horizon, so that no outcome leaks from one
+    into the other. manifest.json has counts and hashes. The same runs always give identical files.
 
     Example: quorum models dataset runs/btc --out data/btc --format openai --only correct
     """

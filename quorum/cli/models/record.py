@@ -19,7 +19,7 @@ from quorum.storage.time_span import parse_span
 def record(
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose models to ask.")],
     cassette: Annotated[
-        Path | None, typer.Option(help="Folder for the calls and answers. Default: the book's.")
+        Path | None, typer.Option(help="Folder for the calls and answers. Default: the book's replay.cassette.")
     ] = None,
     overrides: Overrides = None,
     archive: Archive = None,
@@ -29,14 +29,16 @@ def record(
         bool, typer.Option("--estimate", help="Print the number of unanswered questions and their cost; make no calls.")
     ] = False,
 ) -> None:
-    """Record the answers of a book's models, for free replays.
+    """Record the answers of a book's models, so that backtests can reuse them for free.
 
-    Asks all questions that a replay would ask, within the book's budget, and saves the answers in a cassette. Questions
-    that it already answers are not asked again. Ctrl-C keeps the answers; repeat the command to resume. Exits 1 if
-    a question has no vote. Questions that timed out, did not reach the model or exceeded the budget are asked again the
-    next time. A model that fails 20 questions in a row stops the recording.
+    The command asks every question that a backtest would ask, within the book's budget, and saves the answers in a
+    folder called a cassette. Questions that are already answered there are skipped. Ctrl-C keeps the answers so far,
+    and the same command resumes.
 
-    Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
+    Questions that timed out, did not reach the model or exceeded the budget are asked again the next time. The
+    recording stops if a model fails 20 questions in a row. The exit code is 1 if a question is left without a vote.
+
+    Example: quorum models record btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
     from quorum.archive.reader.archive import open_archive
     from quorum.replay.cassette.batches import submitted

@@ -40,7 +40,8 @@ Takes = Annotated[
     list[str] | None,
     typer.Option(
         metavar="KIND=N",
-        help="Use at most N examples of a kind, evenly spread: headline, outcome, teacher, concept or explanation.",
+        help="Use at most N examples of a kind, evenly spread, as in outcome=500. The kinds are headline,"
+        " outcome, teacher, concept and explanation.",
     ),
 ]
 
@@ -50,28 +51,42 @@ def data(
     runs: Annotated[list[Path] | None, typer.Argument(metavar="[RUN]...", help="Runs with a full log.")] = None,
     labeled: Annotated[
         list[Path] | None,
-        typer.Option(help='JSON lines such as {"text": "…", "label": "bullish"}; also bearish and neutral.'),
+        typer.Option(
+            help='File of JSON lines such as {"text": "…", "label": "bullish"}. The other labels are bearish and'
+            " neutral."
+        ),
     ] = None,
     labeled_until: Annotated[
-        str | None, typer.Option(help="Date by which all those texts were written, UTC. Required with --labeled.")
+        str | None, typer.Option(help="Date by which all labeled texts were written, in UTC. Required with --labeled.")
     ] = None,
-    teacher: Annotated[str, typer.Option(help="Learn this model's recorded answers instead of the outcomes.")] = "",
+    teacher: Annotated[
+        str,
+        typer.Option(help="Label the questions with this model's recorded answers, instead of the later price moves."),
+    ] = "",
     horizon_min: Annotated[
         int | None,
         typer.Option(
-            min=1, max=WEEK_MIN, help="How far ahead a vote looks. Default: an hour, or to the next question."
+            min=1,
+            max=WEEK_MIN,
+            help="Prediction horizon, in minutes. Default: an hour, or the time to the next question.",
         ),
     ] = None,
     validation_from: Annotated[str | None, typer.Option(help="Start of the validation period, UTC.")] = None,
     test_from: Annotated[
-        str | None, typer.Option(help="Start of the test period. By default, each period has a tenth of the examples.")
+        str | None,
+        typer.Option(
+            help="Start of the test period, in UTC. By default, validation and test each get a tenth of the examples."
+        ),
     ] = None,
 ) -> None:
     """Make training examples from runs and labeled texts.
 
-    A run gives its questions, each answered by the action that would have paid after costs; explanations of its trades
-    and risk decisions; and smart-money concepts on its bars. Examples are split by time into training, validation and
-    test. No outcome, prompt or similar text is on both sides of a split. To learn from a lake, replay it first.
+    A run yields three kinds of example: its questions, each labeled with the action that would have been profitable
+    after costs; explanations of its trades and risk decisions; and "smart money" chart patterns in its bars. To learn
+    from a live log in a lake, backtest on that lake first.
+
+    The examples are split by time into training, validation and test sets. No outcome, prompt or near-duplicate text
+    appears in more than one set.
 
     Example: quorum models train data runs/btc --out runs/examples
     """
@@ -118,10 +133,11 @@ def evaluate(
     take: Takes = None,
     as_json: Annotated[bool, typer.Option("--json", help="Print evaluation.json instead of the tables.")] = False,
 ) -> None:
-    """Measure a model before it votes, as llama.cpp serves it.
+    """Score a trained model on its test set, running it with llama.cpp as a book would.
 
-    The offline voters, always HOLD and the majority class answer the same questions. Every score has a 95 % interval;
-    those of leads are paired. The model's scores go on its card, and all of them into evaluation.json beside it.
+    For comparison, the built-in voters and two baselines (always HOLD, and always the most common label) answer the
+    same questions. Every score has a 95 % confidence interval, and differences between models use paired intervals. The
+    model's scores are added to its model card, and all scores are saved in evaluation.json in its folder.
 
     Example: quorum models train evaluate runs/model --data runs/examples --beside runs/untrained
     """
@@ -170,7 +186,8 @@ def lora(
     data: Annotated[Path, typer.Option(help="Folder from `quorum models train data`.")],
     base: Annotated[str, typer.Option(help="Model to start from: a folder, or its name at Hugging Face.")] = "",
     version: Annotated[
-        str, typer.Option("--from", metavar="VERSION", help="Instead of --base: train this version again.")
+        str,
+        typer.Option("--from", metavar="VERSION", help="Retrain this registered version. Use it instead of --base."),
     ] = "",
     registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
     out: Annotated[Path, typer.Option(help="New folder for the model, or that of an interrupted training.")] = Path(
@@ -180,25 +197,35 @@ def lora(
     rank: Annotated[int, typer.Option(min=1, max=512, help="Rank of the adapter.")] = 16,
     alpha: Annotated[int, typer.Option(min=1, help="The adapter is scaled by alpha / rank.")] = 32,
     depth: Annotated[
-        int, typer.Option(min=0, help="Keep only so many bottom layers: faster votes, but no sentences; 0: all.")
+        int,
+        typer.Option(
+            min=0, help="Keep only the first N layers. The model then votes faster, but cannot write text. 0 keeps all."
+        ),
     ] = 0,
-    layers: Annotated[int, typer.Option(min=0, help="Train only so many top layers, which is faster; 0: all.")] = 0,
+    layers: Annotated[
+        int, typer.Option(min=0, help="Train only the last N layers, which is faster. 0 trains all.")
+    ] = 0,
     epochs: Annotated[int, typer.Option(min=0, help="Passes over the examples; 0 writes the untrained model.")] = 1,
     batch: Annotated[int, typer.Option(min=1, help="Examples per step.")] = 16,
-    learning_rate: Annotated[float, typer.Option(help="Highest learning rate.")] = 5e-4,
+    learning_rate: Annotated[float, typer.Option(help="Peak learning rate.")] = 5e-4,
     check_every: Annotated[int, typer.Option(min=1, help="Steps between validations and checkpoints.")] = 100,
-    patience: Annotated[int, typer.Option(min=1, help="Stop after so many validations without improvement.")] = 3,
-    seed: Annotated[int, typer.Option(min=0, max=2**32, help="Decides the first adapter and the examples' order.")] = 0,
-    threads: Annotated[int | None, typer.Option(min=1, help="CPU threads; use 1 on a busy machine. [all]")] = None,
+    patience: Annotated[int, typer.Option(min=1, help="Stop after this many validations without improvement.")] = 3,
+    seed: Annotated[
+        int, typer.Option(min=0, max=2**32, help="Seed for the initial weights and the order of the examples.")
+    ] = 0,
+    threads: Annotated[
+        int | None, typer.Option(min=1, help="Number of CPU threads. Use 1 on a busy machine. Default: all cores.")
+    ] = None,
 ) -> None:
     """Train a LoRA adapter, merge it, and write the model as GGUF.
 
     Training uses a GPU if there is one. Repeat the command to resume after an interruption. The folder then contains
     model.gguf for `kind: local`, a Modelfile for Ollama, merged/ for vLLM, the learning curves and the model's card.
 
-    With --from, base, settings and seed are the version's, and both models answer the new test split, which --take
-    limits. The new one is registered if it is ahead and nowhere clearly behind; otherwise the exit code is 1. No book
-    changes until a person runs `quorum models accept`, so this is safe to run every night.
+    --from retrains a registered version on new examples, with the same base model, settings and seed. The old and the
+    new model then answer the new test set, whose size --take can limit. The new model is registered if it scores higher
+    and is not clearly worse on any measure. Otherwise the exit code is 1. No book changes until a person runs `quorum
+    models accept`, so retraining is safe to schedule every night.
 
     Example: quorum models train lora --base HuggingFaceTB/SmolLM2-135M-Instruct --data runs/examples
 
@@ -214,7 +241,7 @@ def lora(
         return
     refuse_options(ctx, "--base", "registry")
     if not 0 < learning_rate <= 1:
-        raise BookError(f"--learning-rate {learning_rate} is not above 0 and at most 1; try 0.0005")
+        raise BookError(f"--learning-rate {learning_rate} must be above 0 and at most 1; try 0.0005")
     settings = Settings(
         seed=seed,
         rank=rank,
@@ -291,13 +318,15 @@ def quantize(
     model: Annotated[Path, typer.Argument(help="Folder from `quorum models train lora`.")],
     to: Annotated[
         Literal["F16", "Q8_0", "Q5_K_M", "Q4_K_M"],
-        typer.Option(help="Precision. The last two need llama.cpp's llama-quantize on the PATH."),
+        typer.Option(
+            help="Precision of the weights. The last two choices need llama.cpp's llama-quantize on the PATH."
+        ),
     ],
     out: Annotated[Path, typer.Option(help="New folder for the file and its card.")],
 ) -> None:
-    """Write a trained model at another precision.
+    """Quantize a trained model: write a copy with weights of another precision.
 
-    The result answers a little differently, so it gets its own card. Evaluate it before it votes.
+    The copy answers slightly differently, so it gets its own model card. Evaluate it before you let it vote.
 
     Example: quorum models train quantize runs/model --to Q4_K_M --out runs/model-q4
     """
@@ -310,9 +339,11 @@ def quantize(
 def boost(
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose instruments, bars and costs to use.")],
     out: Annotated[Path, typer.Option(help="Folder for the rule, its models and its backtest.")],
-    horizon: Annotated[int, typer.Option(min=1, help="Bars over which the return is predicted.")] = 12,
-    folds: Annotated[int, typer.Option(min=1, max=100, help="Test periods, each with a model of its own.")] = 5,
-    seed: Annotated[int, typer.Option(min=0, max=2**31 - 1, help="Seed of the choice of features per tree.")] = 0,
+    horizon: Annotated[int, typer.Option(min=1, help="Number of bars over which the return is predicted.")] = 12,
+    folds: Annotated[int, typer.Option(min=1, max=100, help="Number of test periods. Each gets its own model.")] = 5,
+    seed: Annotated[
+        int, typer.Option(min=0, max=2**31 - 1, help="Seed for the random choice of features in each tree.")
+    ] = 0,
     overrides: Overrides = None,
     archive: Archive = None,
     start: Start = None,
@@ -320,9 +351,11 @@ def boost(
 ) -> None:
     """Train gradient-boosted trees as a rule, and test them walk-forward.
 
-    The later half of the data is cut into test periods. Each gets a model that knows only earlier outcomes, and a
-    backtest with the book's costs and limits trades them in turn, without votes. A last model learns from all data.
-    To use other features, edit boost.py in the folder and train again. See docs/guides/machine-learning.md.
+    The second half of the data is divided into test periods. For each period, a model is trained only on earlier
+    outcomes. One backtest then trades the periods in turn, with the book's costs and limits but without voters.
+    Finally, a model for future use is trained on all the data.
+
+    To use other features, edit boost.py in the output folder and train again. See docs/guides/machine-learning.md.
 
     Example: quorum models train boost btc.yaml --out models/boost --horizon 24
     """
@@ -371,6 +404,6 @@ def _print_periods(examples: Examples, periods: Sequence[Period]) -> None:
     print_table(("from", "trained on", "tested on", "right", "95 % interval", "always up"), rows)
 
 
-commands = typer.Typer(help="Train a model of your own from the log, and measure it.", no_args_is_help=True)
+commands = typer.Typer(help="Train a model of your own on logged runs, and evaluate it.", no_args_is_help=True)
 for command in (data, lora, quantize, evaluate, boost):
     commands.command()(command)

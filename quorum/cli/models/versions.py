@@ -21,10 +21,10 @@ DEFAULT_REGISTRY = Path("registry")
 
 def add_version(
     trained: Annotated[Path, typer.Argument(metavar="DIR", help="Folder of a trained and evaluated model.")],
-    name: Annotated[str, typer.Option(help="Start of the version's name; its digest follows.")] = "own",
+    name: Annotated[str, typer.Option(help="Prefix of the version's name. The model's hash is appended.")] = "own",
     registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
 ) -> None:
-    """Keep a trained model as a version that never changes.
+    """Save a trained model as a named version that never changes.
 
     Example: quorum models register models/smol --name smol
     """
@@ -68,13 +68,13 @@ def print_version(registry: Path, name: str) -> None:
 def accept(
     name: Annotated[str, VERSION],
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book to edit.")],
-    replaces: Annotated[str, typer.Option(help="The voter that it may replace.", metavar="MODEL")],
+    replaces: Annotated[str, typer.Option(help="The voter that the candidate may replace.", metavar="MODEL")],
     registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
 ) -> None:
-    """Add a version to a book's file, as a candidate in shadow mode.
+    """Add a registered model to a book's file, as a candidate to replace a voter.
 
-    It will be asked and measured, but has no vote until it is promoted. A live book changes only when you apply the
-    file.
+    The candidate starts in shadow mode: it is asked and scored, but has no vote until it is promoted. A running book
+    changes only when you apply the edited file with `quorum books apply`.
 
     Example: quorum models accept smol-3fa9c2d1 btc.yaml --replaces finance
     """
@@ -110,10 +110,10 @@ def print_candidates(book: str, *, as_json: bool) -> None:
 def promote(
     book: BookName, model: Annotated[str, MODEL], reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0
 ) -> None:
-    """Move a candidate from shadow mode to a share of the questions, or on to a full vote.
+    """Promote a model on trial: first to voting on a share of the questions, then to voting on all.
 
-    The book refuses, and says why, unless the candidate's measured accuracy allows it. Exit codes: those of `quorum
-    control pause`.
+    If the model's track record does not meet the requirements in the book's section `rollout`, the book refuses and
+    says why. The exit codes are those of `quorum control pause`.
 
     Example: quorum models promote btc smol-3fa9c2d1 --reason "six weeks in shadow mode"
     """
@@ -123,9 +123,10 @@ def promote(
 def demote(
     book: BookName, model: Annotated[str, MODEL], reason: Reason = "", operator: Operator = "", wait_s: Wait = 10.0
 ) -> None:
-    """Return a candidate to shadow mode at once.
+    """Take the vote away from a model on trial, at once.
 
-    Signals that it supported end. Open positions stay, with their stops.
+    The model returns to shadow mode, where it is still asked and scored. Signals that it supported end. Open positions
+    remain, with their stops.
 
     Example: quorum models demote btc smol-3fa9c2d1 --reason "answers look odd"
     """

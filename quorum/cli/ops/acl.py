@@ -13,30 +13,35 @@ from quorum.cli.printing import confirm, fail, print_json, say
 USER = typer.Option(
     "--user",
     metavar="ROLE=USER",
-    help="Kafka user of a role; default: the role's name. ROLE= skips the role. Repeatable.",
+    help="The Kafka user of a role, as ROLE=USER. `ROLE=` skips the role. Repeatable. Default: the role's name.",
 )
 
 
 def acl(
     ctx: typer.Context,
     user: Annotated[list[str] | None, USER] = None,
-    apply: Annotated[bool, typer.Option("--apply", help="Remove the differences, after asking.")] = False,
+    apply: Annotated[
+        bool, typer.Option("--apply", help="Create what is missing and delete unneeded ACLs, after you confirm.")
+    ] = False,
     yes: Annotated[bool, typer.Option("--yes", help="With --apply: don't ask.")] = False,
     as_commands: Annotated[bool, typer.Option("--print", help="Print all ACLs as kafka-acls.sh commands.")] = False,
-    table: Annotated[bool, typer.Option("--table", help="Print them as a table of roles.")] = False,
+    table: Annotated[bool, typer.Option("--table", help="Print all ACLs as a table by role.")] = False,
     print_topics: Annotated[
         bool, typer.Option("--print-topics", help="Print all topics as kafka-topics.sh commands.")
     ] = False,
     as_json: Annotated[bool, typer.Option("--json", help="With --print-topics: print JSON instead.")] = False,
 ) -> None:
-    """Check or set the Kafka rights of each role.
+    """Check or set the Kafka permissions (ACLs) that each of Quorum's roles needs.
 
-    Shows the topics and ACLs that are missing (+) and the ACLs that are surplus (-). Run --apply as the cluster's
-    administrator; it never touches an ACL that reaches beyond Quorum's own topics, groups and transactional IDs.
-    --print, --table and --print-topics need no connection, and are for clusters that are managed elsewhere
-    (docs/guides/own-cluster.md).
+    The command lists missing topics and ACLs with +, and unneeded ACLs with -. To correct them, run it with --apply as
+    the cluster's administrator. It never changes an ACL that covers more than Quorum's own topics, groups and
+    transactional ids.
 
-    Exit codes: 0 no differences, or applied; 1 differences; 3 the cluster does not reveal its ACLs.
+    If someone else manages the cluster, give them the output of --print, --table or --print-topics. These options need
+    no connection. See docs/guides/own-cluster.md.
+
+    The exit code is 0 if everything is correct or has been corrected, 1 if there are differences, and 3 if the cluster
+    does not reveal its ACLs.
 
     Example: quorum ops acl --apply --user executor=svc-exec
     """

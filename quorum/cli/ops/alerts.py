@@ -32,21 +32,25 @@ summary: {{at: "22:00", zone: UTC}}
 
 def alerts(
     ctx: typer.Context,
-    path: Annotated[Path, typer.Argument(metavar="ROUTES.yaml", help="Channels, routes and quiet hours.")],
+    path: Annotated[
+        Path, typer.Argument(metavar="ROUTES.yaml", help="File that defines the channels, routes and quiet hours.")
+    ],
     book: Annotated[str, typer.Option(help="Show the routes of this book.")] = "",
     test: Annotated[bool, typer.Option("--test", help="Send a test alert to each channel.")] = False,
     channel: Annotated[str, typer.Option(help="With --test: only this channel.")] = "",
-    pair: Annotated[bool, typer.Option("--pair", help="Write the file for your Telegram bot and phone.")] = False,
+    pair: Annotated[
+        bool, typer.Option("--pair", help="Connect your Telegram bot to your phone, and write the alerts file for it.")
+    ] = False,
 ) -> None:
     """Show where each kind of alert would go now, test the channels, or pair a phone.
 
-    Needs no Kafka, and secrets only for --test and --pair. A test ignores quiet hours, and exits with 1 if a channel
-    fails. In PagerDuty it opens an incident, which you must resolve. See docs/guides/operations.md and
-    docs/guides/phone.md.
+    The command needs no Kafka, and it needs the channels' secrets only for --test and --pair. A test ignores quiet
+    hours, and its exit code is 1 if a channel fails. A test of PagerDuty opens an incident, which you must resolve
+    yourself. See docs/guides/operations.md and docs/guides/phone.md.
 
     \b
     Examples:
-      quorum ops alerts examples/alerts.yaml
+      quorum ops alerts alerts.yaml
       quorum ops alerts alerts.yaml --test --channel team
     """
     if pair:

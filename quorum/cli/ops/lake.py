@@ -26,7 +26,7 @@ NOT_SHOWN = (
     "This cannot detect that the newest segments were removed together with their head: save the heads elsewhere "
     "(--save-heads) and check against them next time (--heads)."
 )
-Lake = Annotated[str, typer.Argument(help="Folder or s3://bucket/prefix.", metavar="LAKE")]
+Lake = Annotated[str, typer.Argument(help="The lake: a folder or s3://BUCKET/PREFIX.", metavar="LAKE")]
 Topics = Annotated[list[str] | None, typer.Option("--topic", help="Only this topic; repeatable.")]
 commands = typer.Typer(help="Maintain a lake, the permanent copy of all topics.", rich_markup_mode=None)
 
@@ -37,14 +37,22 @@ def verify(
     topics: Topics = None,
     deep: Annotated[bool, typer.Option("--deep", help="Also read and check every record.")] = False,
     heads: Annotated[
-        list[str] | None, typer.Option("--head", help="A saved head: TOPIC/PARTITION=SHA; repeatable.")
+        list[str] | None,
+        typer.Option("--head", help="A hash that the lake must still contain, as TOPIC/PARTITION=SHA. Repeatable."),
     ] = None,
-    heads_file: Annotated[Path | None, typer.Option("--heads", help="File of heads saved by --save-heads.")] = None,
-    save: Annotated[Path | None, typer.Option("--save-heads", help="Save the current heads to this file.")] = None,
+    heads_file: Annotated[
+        Path | None, typer.Option("--heads", help="Check against the hashes that --save-heads wrote to this file.")
+    ] = None,
+    save: Annotated[
+        Path | None, typer.Option("--save-heads", help="Save each partition's newest hash to this file.")
+    ] = None,
 ) -> None:
     """Verify that a lake is complete and unchanged.
 
-    Exits 1 if anything was changed, lost, added or reordered.
+    The exit code is 1 if anything was changed, lost, added or reordered.
+
+    Each partition's files form a hash chain, whose newest hash is called its head. Save the heads outside the lake, and
+    pass them to the next check. Only then can it detect that the lake was cut short or replaced as a whole.
 
     Example: quorum ops lake verify s3://bucket/lake --heads heads.json --save-heads heads.json
     """
@@ -72,8 +80,9 @@ def verify(
 def status(lake: Lake, topics: Topics = None) -> None:
     """Show the size, offsets and time range of each topic.
 
-    If QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, also shows since when records wait on Kafka, and exits 1
-    if no archiver can continue a partition.
+    If QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, the command also shows how long records have been
+    waiting on Kafka to be copied to the lake. The exit code is then 1 if the copying of a partition cannot be
+    continued.
 
     Example: quorum ops lake status s3://bucket/lake --topic journal
     """
@@ -110,12 +119,12 @@ def compact(
     lake: Lake,
     topics: Topics = None,
     before: Annotated[
-        str | None, typer.Option(help="Only hours that end by this time, UTC. Default: all past hours.")
+        str | None, typer.Option(help="Merge only hours that end by this time, in UTC. Default: all past hours.")
     ] = None,
 ) -> None:
     """Merge the small files of past hours.
 
-    Leaves one file per hour, event type and partition.
+    Afterwards, the lake has one file for each hour, event type and partition.
 
     Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
     """
@@ -143,19 +152,27 @@ def setup(
     kms_key: Annotated[str, typer.Option(help="ID or ARN of a KMS key. Default: S3-managed keys.")] = "",
     lock: Annotated[
         Literal["none", "governance", "compliance"],
-        typer.Option(help="Object Lock mode; keeps decisions, orders, fills and the journal for seven years."),
+        typer.Option(
+            help="S3 Object Lock mode. It protects decisions, orders, fills and the journal from deletion for seven"
+            " years."
+        ),
     ] = "none",
     athena: Annotated[
-        str | None, typer.Option(metavar="DATABASE", help="Only print the SQL that creates its tables in Athena.")
+        str | None,
+        typer.Option(
+            metavar="DATABASE", help="Only print the SQL that creates the lake's tables in this Athena database."
+        ),
     ] = None,
 ) -> None:
     """Set a lake's encryption, Object Lock and bucket lifecycle.
 
-    Applies what the store supports, and says what it lacks. Fails if it lacks --lock or --kms-key.
+    The command applies the settings that the object store supports, and lists the others. It fails if you ask for
+    --lock or --kms-key and the store does not support that.
 
     Example: quorum ops lake setup s3://bucket/lake --lock governance
 
-    With --athena, the lake is neither read nor changed. The tables find their partitions without a crawler.
+    With --athena, the command only prints SQL that creates tables in Amazon Athena. It neither reads nor changes the
+    lake. The tables need no Glue crawler.
 
     Example: quorum ops lake setup s3://bucket/lake --athena quorum > tables.sql
     """
@@ -178,13 +195,14 @@ def setup(
 @commands.command("build")
 def build(
     lake: Lake,
-    start: Annotated[str, typer.Option("--from", metavar="DAY", help="First day, UTC: 2024-01-31.")] = "",
-    end: Annotated[str, typer.Option("--to", metavar="DAY", help="End, UTC, exclusive.")] = "",
+    start: Annotated[str, typer.Option("--from", metavar="DAY", help="First day in UTC, such as 2024-01-31.")] = "",
+    end: Annotated[str, typer.Option("--to", metavar="DAY", help="End in UTC, exclusive.")] = "",
 ) -> None:
     """Build bars and indicators from ticks, and sentiment from texts.
 
-    Writes bars of 1m, 5m and 1h, their indicators, and hourly sentiment to the lake's processed/ folder. Repeat it as
-    the lake grows; the same records give the same bytes. To replay the bars, use --archive LAKE/processed.
+    The command writes bars of 1m, 5m and 1h, their indicators, and hourly sentiment to the lake's folder processed/.
+    Repeat it as the lake grows: the same records always give identical files. To backtest on these bars, use
+    LAKE/processed as the archive.
 
     Example: quorum ops lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
     """
@@ -211,21 +229,29 @@ def build(
 @commands.command("restore")
 def restore(
     lake: Annotated[
-        str | None, typer.Argument(help="Folder or s3://bucket/prefix; optional for `fills` alone.", metavar="[LAKE]")
+        str | None,
+        typer.Argument(
+            help="The lake: a folder or s3://BUCKET/PREFIX. Optional if you restore only `fills`.", metavar="[LAKE]"
+        ),
     ] = None,
     topics: Topics = None,
     namespace: Annotated[
-        str | None, typer.Option(help="Prefix of the restored topics: `restored.`. Default: QUORUM_KAFKA_NAMESPACE.")
+        str | None,
+        typer.Option(
+            help="Prefix for the names of the restored topics, such as `restored.`. Default: QUORUM_KAFKA_NAMESPACE."
+        ),
     ] = None,
 ) -> None:
     """Restore a lake's topics to Kafka.
 
-    Keys, values, headers, timestamps, partitions and offsets are restored. The lake is verified first. The target
-    topics must be empty, or left by an interrupted restore; their retention is set to unlimited.
+    The command verifies the lake, and then restores every record with its key, value, headers, timestamp, partition and
+    offset. The target topics must be empty, unless you are continuing an interrupted restore. Their retention is set to
+    unlimited.
 
     Example: quorum ops lake restore s3://bucket/lake --topic journal --namespace restored.
 
-    For books that Quorum executes at a real venue, `fills` is then completed from the journal. That needs no lake.
+    For books that Quorum executes at a real venue, records that are missing from the topic `fills` are then recovered
+    from the book's journal. If only `fills` was lost, you therefore need no lake.
 
     Example: quorum ops lake restore --topic fills
     """
@@ -287,7 +313,10 @@ def _complete_fills(kafka: Kafka) -> bool:
 def postgres(
     ctx: typer.Context,
     dsn: Annotated[
-        str, typer.Argument(metavar="DSN", help="The database. Put its password in PGPASSWORD or ~/.pgpass.")
+        str,
+        typer.Argument(
+            metavar="DSN", help="Connection string of the database. Put the password in PGPASSWORD or ~/.pgpass."
+        ),
     ],
     runs: Annotated[
         list[Path] | None, typer.Argument(metavar="[RUN]...", help="Run folders to load instead of the live books.")
@@ -302,8 +331,9 @@ def postgres(
 ) -> None:
     """Copy predictions, outcomes and decisions to PostgreSQL.
 
-    Writes them and risk events to the schema `ml`, each exactly once. Follows the live books on Kafka until it is
-    stopped. With run folders, it replaces their rows and exits.
+    Predictions, outcomes, decisions and risk events are written to the schema `ml`, each exactly once. By default, the
+    command follows the live books on Kafka until you stop it. Given run folders, it loads those runs, replaces any
+    earlier rows of theirs, and exits.
 
     \b
     Examples:

@@ -25,15 +25,18 @@ SHOWN_BYTES = 2_000
 
 def letters(
     ctx: typer.Context,
-    position: Annotated[str, typer.Argument(metavar="[POSITION]", help="TOPIC/PARTITION/OFFSET, from the list.")] = "",
+    position: Annotated[
+        str, typer.Argument(metavar="[POSITION]", help="The record to print, as TOPIC/PARTITION/OFFSET from the list.")
+    ] = "",
     newest: Annotated[int, typer.Option(min=1, help="Number of dead letters to list.")] = 20,
     duplicates: Annotated[
         bool, typer.Option("--duplicates", help="Include duplicates, such as those after a restart.")
     ] = False,
 ) -> None:
-    """List dead letters: the records that were refused.
+    """List the incoming records that Quorum refused (dead letters), with the reasons.
 
-    The newest is last. With POSITION, prints that record's bytes, escaped.
+    The newest record is listed last. Given a POSITION, the command prints that record's bytes, with special characters
+    escaped.
 
     Example: quorum ops letters news/0/17
     """

@@ -15,14 +15,16 @@ from quorum.cli.printing import say
 from quorum.display.choices import one_of
 from quorum.schemas.errors import QuorumError
 
-NAME = typer.Argument(metavar="[NAME]", help="Who holds it; recorded in the log with each command.")
+NAME = typer.Argument(metavar="[NAME]", help="Who will use the token. The log records this name with each command.")
 SIGN_AS = typer.Option(metavar="OPERATOR", help="Sign the holder's commands with this operator's key on this machine.")
 
 
 def token(
     ctx: typer.Context,
     name: Annotated[str, NAME] = "",
-    scope: Annotated[list[str] | None, typer.Option(help="What it may do; repeatable. See above.")] = None,
+    scope: Annotated[
+        list[str] | None, typer.Option(help="A right to grant in addition to reading. Repeatable.")
+    ] = None,
     days: Annotated[int, typer.Option(min=1, max=366, help="Days until the token expires.")] = 30,
     sign_as: Annotated[str, SIGN_AS] = "",
     link: Annotated[bool, typer.Option("--link", help="Print a link that logs one browser in.")] = False,
@@ -34,15 +36,20 @@ def token(
 ) -> None:
     """Create, list or revoke the tokens and login links of `quorum serve`.
 
-    Prints a new bearer token for NAME, and stores only its hash. Every token can read. `replay` adds what-ifs and
-    analyses, `work` uploads, books and replays in the workspace, and `spend` calls to paid models; a link has that only
-    with `--scope spend`. `propose` adds orders that must pass risk, and `operate` pause, resume, kill, decline and the
-    review of texts. `publish` sends market data and texts, `execute` an own executor's fills, and `strategy` the
-    targets of books with `strategy.rule: external`. No token can approve a trade. Without NAME, lists tokens, unused
-    links and browser sessions.
+    Given a NAME, the command prints a new bearer token. Only its hash is stored, so it cannot be shown again. Without a
+    NAME, the command lists tokens, unused links and browser sessions.
 
-    A link works once, within 15 minutes, and its session lasts 7 days. Without NAME, the session's commands are yours,
-    and signed with your key if you have one. A revocation closes open streams within a second.
+    Every token can read, and --scope adds rights. `replay` allows what-ifs and analyses. `work` allows uploads, books
+    and backtests in the workspace. `spend` allows calls to paid models. `propose` allows orders, which must pass the
+    risk checks. `operate` allows pause, resume, kill, decline and the review of texts. `publish` allows sending market
+    data and texts, `execute` the fills of your own executor, and `strategy` the target positions for books with
+    `strategy.rule: external`. No token can approve a trade.
+
+    --link prints a login link for a browser instead. The link works once, within 15 minutes, and the session lasts 7
+    days. The session may call paid models only with `--scope spend`. If you give no NAME, its commands are sent in your
+    name, and signed with your operator key if you have one.
+
+    --revoke also closes the holder's open streams, within a second.
 
     \b
     Examples:
@@ -69,9 +76,10 @@ def token(
 def key(operator: Operator = "") -> None:
     """Print your name and public key, for a book's `operators`.
 
-    Creates a key pair if you have none. A book with operators accepts only commands signed by them. The signing key is
-    ~/.config/quorum/NAME.key, or the file in QUORUM_OPERATOR_KEY. Name two operators: if the only key is lost, nobody
-    can command the book.
+    A book that lists `operators` accepts only commands that one of them has signed. This command creates your key pair
+    if you have none. The private key is in ~/.config/quorum/NAME.key, or in the file that QUORUM_OPERATOR_KEY names.
+
+    List at least two operators in a book. If its only key is lost, nobody can pause, kill or change it.
 
     Example: quorum ops key --operator ann
     """

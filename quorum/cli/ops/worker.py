@@ -35,7 +35,8 @@ WithComprehend = Annotated[
     bool, typer.Option("--comprehend", help="Also measure sentiment with Amazon Comprehend; costs money.")
 ]
 PerDayUsd = Annotated[
-    str, typer.Option(help="Spending cap for Comprehend per UTC day.", metavar="USD", show_default=False)
+    str,
+    typer.Option(help="Maximum spending on Amazon Comprehend per UTC day, in USD.", metavar="USD", show_default=False),
 ]
 
 
@@ -48,7 +49,11 @@ def worker(
         typer.Argument(help="Role to run."),
     ],
     subject: Annotated[
-        str, typer.Argument(help="Feed, routes of alerts, or a book.", metavar="[FEED|ROUTES.yaml|BOOK.yaml]")
+        str,
+        typer.Argument(
+            help="Depending on the role: the name of a feed, an alerts file, or a book.",
+            metavar="[FEED|ROUTES.yaml|BOOK.yaml]",
+        ),
     ] = "",
     name: Name = "",
     port: Port = 0,
@@ -69,12 +74,15 @@ def worker(
 ) -> None:
     """Run one role of live trading, to spread it over machines.
 
-    Workers of the same role share its work; a feed has one worker. Workers read from Kafka which books to run; `quorum
-    books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
-    BOOK.yaml to allow the files that it names. For the role `feed`, BOOK.yaml runs the feeds that the book implies.
+    `quorum live` runs all roles together, and this command runs one of them. Workers of the same role share its work,
+    except that each feed has a single worker. Workers learn from Kafka which books to run, so start a book with `quorum
+    books apply BOOK.yaml`.
 
-    The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/guides/venues.md), and
-    exits with code 8 when another takes over.
+    A worker runs a book's Python files only if they are trusted on its machine. Pass the BOOK.yaml to allow the files
+    that it names. For the role `feed`, passing a BOOK.yaml runs the feeds that the book needs.
+
+    The role `executor` simulates fills by default. With --venue, it trades one book's REAL MONEY instead
+    (docs/guides/venues.md). It exits with code 8 if another executor takes over the account.
 
     \b
     Examples:

@@ -20,7 +20,8 @@ if TYPE_CHECKING:
 def list_venues() -> None:
     """List the venues, and how each was verified.
 
-    Stops either rest at the venue, or are watched and work only while the executor runs.
+    The list also says how each venue handles stops. A stop that rests at the venue works even while Quorum is down. A
+    watched stop is triggered by Quorum, and works only while the executor runs.
 
     Example: quorum venue list
     """
@@ -44,10 +45,11 @@ def certify(
     out: Annotated[Path, typer.Option(help="New file for the recording.", metavar="FILE")] = Path("certify.jsonl.gz"),
     overrides: Overrides = None,
 ) -> None:
-    """Run the first live day's checklist at a testnet.
+    """Test real order handling at a venue's testnet, before you trade real money.
 
-    Trades the smallest orders in the book's first instrument, for up to ten minutes, and records the venue's answers
-    without secrets. The account must have `testnet: true`. Needs no Kafka. Exits with 1 if a step fails.
+    The command works through the checklist of docs/guides/first-live-day.md. It trades orders of the minimum size in
+    the book's first instrument for up to ten minutes, and records the venue's responses without secrets. The account
+    must have `testnet: true`. No Kafka is needed. The exit code is 1 if a step fails.
 
     Example: quorum venue certify demo.yaml
     """

@@ -30,21 +30,28 @@ SHOWN_BREACHES = 5
 def conformance(
     ctx: typer.Context,
     book: Annotated[Path, typer.Argument(metavar="BOOK.yaml", help="Book whose first instrument is traded.")],
-    run: Annotated[str, typer.Option(help="Command that starts the executor, which is killed and restarted.")] = "",
+    run: Annotated[
+        str, typer.Option(help="Command that starts your executor. The test kills and restarts that process.")
+    ] = "",
     restart_command: Annotated[str, typer.Option(help="Command that restarts an executor running elsewhere.")] = "",
-    price: Annotated[str, typer.Option(help="Order price; near the market price, if there is a market.")] = "100",
-    quantity: Annotated[str, typer.Option(help="Order quantity; 0: a few lots.")] = "0",
+    price: Annotated[
+        str, typer.Option(help="Price of the test orders. If the venue has a market, choose a price near it.")
+    ] = "100",
+    quantity: Annotated[str, typer.Option(help="Quantity of the test orders. 0 uses a few lots.")] = "0",
     wait: Annotated[float, typer.Option(min=1, help="Seconds to wait for an answer.")] = 20.0,
     as_json: AsJson = False,
     overrides: Overrides = None,
 ) -> None:
     """Test your own executor with scripted orders.
 
-    Reports which requirements of docs/guides/executing.md it breaks. The test uses the topics of
-    QUORUM_KAFKA_NAMESPACE, or temporary ones if it is not set. Without --run, it prints the topics and asks you to
-    start and restart the executor. Use a paper or test account with no position in the instrument.
+    An executor is the program that takes a book's orders to a venue. This command sends orders to yours, and reports
+    which requirements of docs/guides/executing.md it breaks. Use a paper or test account that has no position in the
+    instrument.
 
-    Example: quorum venue conformance examples/btc.yaml --run "quorum ops worker executor"
+    The test uses the topics of QUORUM_KAFKA_NAMESPACE, or temporary topics if that is not set. Without --run, it prints
+    the topics' names, and tells you when to start and restart your executor.
+
+    Example: quorum venue conformance btc.yaml --run "quorum ops worker executor"
     """
     from quorum.storage.book.files import load_book
     from quorum.testkit.conformance.player import Settings

@@ -29,15 +29,18 @@ def check(
     cannot_withdraw: CannotWithdraw = False,
     overrides: Overrides = None,
 ) -> None:
-    """Check an account against a book, without placing anything.
+    """Check that an account is ready for a book, without placing any order.
 
-    Checks key, permissions, clock, lot and tick sizes, multipliers, fees, balances and open orders. Needs no Kafka.
-    Exits with 1 if a check is `failed` (the venue would reject orders) or `unsafe` (the executor would not trade).
+    The command checks the API key and its permissions, the clock, lot and tick sizes, multipliers, fees, balances and
+    open orders. It needs no Kafka. The exit code is 1 if a check is `failed` (the venue would reject orders) or
+    `unsafe` (Quorum would refuse to trade).
 
-    --reconcile instead reads the book's log, says what to do about each difference, and exits with 1 if there is one.
-    The executor can keep running. An order that is under way may show as a difference; run it again to be sure.
+    With --reconcile, the command instead compares a running book's log with the account. It says what to do about each
+    difference, and the exit code is 1 if there is any. The book can keep trading meanwhile. An order in flight may look
+    like a difference, so run the command again to be sure.
 
-    The keys of the exchange binance are in QUORUM_VENUE_BINANCE_KEY and QUORUM_VENUE_BINANCE_SECRET.
+    API keys are read from environment variables that are named after the exchange, such as QUORUM_VENUE_BINANCE_KEY and
+    QUORUM_VENUE_BINANCE_SECRET.
 
     Example: quorum venue check real.yaml
 

@@ -13,14 +13,26 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
 
 BookFile = Annotated[Path, typer.Argument(help="A book with `accounts`.", metavar="BOOK.yaml")]
-VenueName = Annotated[str, typer.Option("--venue", help="One of the book's `accounts`.", metavar="NAME")]
+VenueName = Annotated[
+    str, typer.Option("--venue", help="The account to use, by its name in the book's `accounts`.", metavar="NAME")
+]
 Url = Annotated[
     str,
-    typer.Option("--url", help="Address of a test venue, TWS or MetaTrader bridge. It gets the keys.", metavar="URL"),
+    typer.Option(
+        "--url",
+        help="Address of a test venue, of IB's TWS or of a MetaTrader bridge. Your venue keys are sent there.",
+        metavar="URL",
+    ),
 ]
-Confirm = Annotated[str, typer.Option(help="The book's name, to trade real money without being asked.", metavar="BOOK")]
+Confirm = Annotated[
+    str, typer.Option(help="Pass the book's name to confirm real-money trading without a prompt.", metavar="BOOK")
+]
 CannotWithdraw = Annotated[
-    bool, typer.Option("--key-cannot-withdraw", help="You have checked this, at a venue that does not say.")
+    bool,
+    typer.Option(
+        "--key-cannot-withdraw",
+        help="Confirm that the API key cannot withdraw funds, if the venue gives Quorum no way to check that.",
+    ),
 ]
 
 

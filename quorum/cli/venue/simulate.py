@@ -52,9 +52,9 @@ def simulate(
 ) -> None:
     """Run a local exchange with play money, until Ctrl-C.
 
-    Client libraries can trade on it. It matches orders, keeps balances, checks signatures and fails on request.
-    --market, --balance and --fault may be repeated. docs/reference/test-venue.md lists the faults and shows how to
-    connect a bot.
+    The exchange imitates a real venue's API, so that venue's client libraries can trade on it. It matches orders, keeps
+    balances and checks signatures, and --fault makes it misbehave on purpose. You can repeat --market, --balance and
+    --fault. docs/reference/test-venue.md lists the faults and shows how to connect a bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """

@@ -144,7 +144,9 @@ def positions_in(desk: Desk) -> dict[str, Decimal]:
 
 
 def locked_in(desk: Desk) -> Iterator[str]:
-    """Yield the flat instruments in which the strategy awaits a new signal, unless they must stay flat anyway."""
+    """Yield the instruments in which re-entry is blocked until a new signal, except those that must stay
+    flat anyway.
+    """
     return (each.name for each in desk.listed if is_locked(desk, each) and not desk.constrained(each, "close"))
 
 

@@ -1,4 +1,4 @@
-"""Starts a desk, and lets one with new settings continue from the state of another."""
+"""Creates a book's trading state (its desk), and carries that state over when the settings change."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _LASTING = DELISTED, NOT_CURRENT
 
 
 def started(book: Book, began_at: int = 0) -> Desk:
-    """Return a new desk. Raises QuorumError now for what would otherwise stop it at its first question or text."""
+    """Create the trading state of a new book. Raises QuorumError now for settings that would otherwise fail later."""
     desk = Desk(book, began_at)
     desk.derived(Chart)
     if texts.compares(desk):
@@ -39,7 +39,7 @@ def started(book: Book, began_at: int = 0) -> Desk:
 
 
 def continued(before: Desk, book: Book) -> Desk:
-    """Return a desk with other settings that continues from `before`. Its `events` follow from the change."""
+    """Carry the trading state `before` over to new settings. The result's `events` are those that the change causes."""
     desk, old = started(book, before.began_at), before.book
     desk.restore(before.snapshot())
     with localcontext(CONTEXT):

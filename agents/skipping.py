@@ -27,7 +27,9 @@ MOST_ROWS = 16_384
 
 
 class Quiet(NamedTuple):
-    """The prices, and the times at the source, of an instrument's ticks that close no bar and call for no decision."""
+    """The range of prices and times within which an instrument's ticks trigger nothing, and can be
+    processed in bulk.
+    """
 
     low: float = inf
     high: float = -inf
@@ -36,7 +38,10 @@ class Quiet(NamedTuple):
 
 
 def quiet_of(desk: Desk, holding: Holding) -> Quiet:
-    """Return which of an instrument's next ticks may be skipped. None may if another instrument depends on them."""
+    """Return the prices and times within which an instrument's next ticks can be processed in bulk.
+
+    The range is empty if another instrument depends on these ticks, as for an exchange rate.
+    """
     market, since = holding.market, holding.market.priced_at
     predictions = desk.voting.outcomes.of.get(holding.name)
     is_read = (
@@ -74,13 +79,17 @@ def _within_move(desk: Desk, holding: Holding, quiet: Quiet, percent: float) -> 
 
 
 def horizon(desk: Desk, frame: Frame, lo: int, until: int) -> int:
-    """Return the end of the rows from `lo` on that are worth a look: those before `until`, and within this bar."""
+    """Return the index that ends the ticks which might be processed in bulk: before `until`, any timer and the bar's
+    end.
+    """
     ends = ((desk.now // step + 1) * step for step in (desk.bar_s * NS_PER_S, losses.SLOT_NS))
     return lo + int(frame.observed_at[lo : lo + MOST_ROWS].searchsorted(min(until, desk.due, *ends)))
 
 
 def skip(desk: Desk, frame: Frame, lo: int, hi: int) -> int:
-    """Apply the quiet ticks from row `lo` on, and return the first row that is not one. `horizon` bounds `hi`."""
+    """Process ticks from row `lo` in bulk, and return the index of the first that needs a decision, or `hi` if none
+    does.
+    """
     if desk.live_bar[0]:
         return lo
     kind, instrument, _, occurred_at, observed_at, values = frame.cut(lo, hi).columns
@@ -156,7 +165,10 @@ def can_skip_bars(desk: Desk) -> bool:
 
 
 def skip_bars(desk: Desk, bars: Sequence[Bar]) -> None:
-    """Apply bars of the book's length that call for no decision. The next one must go to `see` at once."""
+    """Update indicators and the last price with bars that need no decision.
+
+    The caller must pass the next bar to `see`.
+    """
     market = desk.listed[0].market
     for bar in bars:
         count_bar(desk, market, bar)

@@ -110,7 +110,7 @@ def stopped(entry: Event, error: Exception) -> StoppedError:
 
 
 def begin(desk: Desk, entry: Event) -> None:
-    """Move the desk to a journal entry other than market data."""
+    """Advance the book's clock and sequence number to the next input, for any input other than market data."""
     desk.seq, desk.cause = entry.seq, entry.id
     if entry.observed_at > desk.now:
         if desk.watches_losses:
@@ -160,7 +160,9 @@ def decide(desk: Desk) -> None:
 
 
 def is_current(desk: Desk, holding: Holding) -> bool:
-    """Return whether a goal is up to date: no backlog, no missing bar, and no answer that the strategy owes."""
+    """Return whether an instrument can be traded on current information: no backlog, late bar or pending strategy
+    response.
+    """
     if desk.now < desk.breakers.catching_up_until or desk.bars_due_at:
         return False
     return not (desk.answers.unanswered and strategy.is_awaited(desk, holding))
@@ -185,7 +187,7 @@ def judge_book(desk: Desk) -> None:
 
 
 def advance(desk: Desk, holding: Holding) -> None:
-    """Let time, prices and the vote act on an instrument's constraints and on its goal."""
+    """Update an instrument's restrictions and its wanted position for the current time, prices and vote."""
     holding.quiet_from, holding.quiet_to, holding.wake_bar = -inf, inf, NEVER
     if desk.scheduled:
         authors.follow_schedule(desk, holding)
@@ -206,7 +208,7 @@ def advance(desk: Desk, holding: Holding) -> None:
 
 
 def constrain(desk: Desk, holding: Holding) -> None:
-    """Follow an instrument's timetable, and trip and reset its own breakers."""
+    """Update the restrictions on one instrument: those of its calendar and expiry, and its own circuit breakers."""
     if before := desk.predecessors.get(holding.name):  # it hands on its goal first, whichever name sorts first
         timetable.follow_timetable(desk, before)
         roll(desk, before)
@@ -227,9 +229,10 @@ def constrain(desk: Desk, holding: Holding) -> None:
 
 
 def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
-    """Place and cancel all that needs no room under the limits. Return the entries that an instrument lacks.
+    """Place an instrument's exits and stops, cancel unwanted orders, and return the entries that still need risk
+    approval.
 
-    While the goals may be out of date, the book only cancels, protects, and closes what it must.
+    While the wanted position may be out of date, only cancels, protective orders and forced exits are sent.
     """
     may_trade, trade = is_current(desk, holding), holding.trade
     if may_trade:
@@ -253,7 +256,10 @@ def reconcile(desk: Desk, holding: Holding) -> list[Missing]:
 
 
 def move_stop(desk: Desk, holding: Holding) -> None:
-    """Follow the goal's levels. A nearer stop applies at once, and a wider one if risk allows it."""
+    """Move a position's stop to where it is now wanted.
+
+    A tighter stop applies at once, and a wider one needs risk approval.
+    """
     trade = holding.trade
     if trade is None or trade.ended_by or trade.side != holding.goal.side:
         return
@@ -270,7 +276,7 @@ def move_stop(desk: Desk, holding: Holding) -> None:
 
 
 def next_deadline(desk: Desk) -> int:
-    """Return when time alone calls for the next decision."""
+    """Return the time of the book's earliest timer, at which it must decide again even if no input arrives."""
     due = desk.bars_due_at or min(desk.timers[0][0], desk.memory.lessons.due)
     if desk.has_voters:
         due = min(due, desk.voting.due, desk.rollout.due)

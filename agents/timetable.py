@@ -17,7 +17,9 @@ _FLAT = Constraint("calendar", "close")
 
 
 def follow_timetable(desk: Desk, holding: Holding) -> None:
-    """Impose and lift these constraints as of now, and ask for a clock tick at their next change."""
+    """Set or lift the scheduled reasons to keep an instrument flat, such as its expiry, and set a timer for the next
+    change.
+    """
     instrument, now = holding.instrument, desk.now
     if instrument.closing or not instrument.traded:
         keep_flat(holding, instrument.kept_flat)
@@ -39,7 +41,7 @@ def follow_timetable(desk: Desk, holding: Holding) -> None:
 
 
 def keep_flat(holding: Holding, reason: str, *, is_on: bool = True) -> None:
-    """Impose or lift one of these constraints."""
+    """Turn on or off one named reason why an instrument must have no position."""
     if is_on:
         holding.constraints[reason] = _FLAT
     else:
@@ -47,13 +49,17 @@ def keep_flat(holding: Holding, reason: str, *, is_on: bool = True) -> None:
 
 
 def is_gone(holding: Holding) -> bool:
-    """Return whether an instrument has left the universe or the market, so that its goal is void."""
+    """Return whether an instrument can no longer be held: it left the universe, was delisted, or expires without a
+    roll.
+    """
     named = holding.constraints
     return NO_MEMBER in named or DELISTED in named or (EXPIRING in named and not holding.instrument.roll_to)
 
 
 def is_left(desk: Desk, future: Holding) -> bool:
-    """Return whether a future's time has come, and the book neither holds it nor can come to hold it."""
+    """Return whether the book is out of an expiring future: it is due to be closed, and no position or
+    entry is left.
+    """
     if desk.now >= future.instrument.expires_at:  # an entry that the venue has not ended can no longer fill
         return not future.position.quantity
     is_due = desk.now >= future.instrument.closes_at or EXPIRING in future.constraints
@@ -61,7 +67,7 @@ def is_left(desk: Desk, future: Holding) -> bool:
 
 
 def flat_span(desk: Desk, holding: Holding) -> tuple[int, int]:
-    """Return the present or next span in which `flat_before_close_min` applies. It outlasts the day's last bar."""
+    """Return the current or next period around a day's close in which `flat_before_close_min` forbids positions."""
     minutes, grace = desk.book.strategy.flat_before_close_min, LATE_BAR_S * NS_PER_S
     if not (holding.calendar and minutes):
         return NEVER, NEVER

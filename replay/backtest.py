@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 
 class Data(NamedTuple):
-    """What a backtest reads."""
+    """The input data of a backtest, such as prices and news."""
 
     frames: Iterable[Frame]
     inputs: Iterable[Event] = ()

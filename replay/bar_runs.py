@@ -1,6 +1,6 @@
-"""Prepares the intraday bars of one instrument as columns, so that a rule can answer them ahead of the desk.
+"""Speeds up intraday backtests of one instrument, by running the rule over many bars before the engine sees them.
 
-Most bars change neither the target nor an order. The desk and the venue then only need to hear of the last one.
+Most bars change neither the wanted position nor an order. Of such a stretch, only the last bar needs full processing.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ SHORTEST_RUN = 4
 
 
 def has_runs(desk: Desk, frame: Frame) -> bool:
-    """Return whether a book can skip bars, and a frame has only punctual ones of its length that do not overlap."""
+    """Return whether a batch of data can take the fast path for bars that change nothing.
+
+    The book must allow it, and the batch must have only bars of the book's length, without delay or overlap.
+    """
     bar_ns = desk.bar_s * NS_PER_S
     if not can_skip_bars(desk) or SHORTEST_RUN * bar_ns > min(desk.book.mark_every_min * NS_PER_MIN, NS_PER_DAY):
         return False
@@ -34,7 +37,7 @@ def has_runs(desk: Desk, frame: Frame) -> bool:
 
 
 class BarRuns:
-    """The rows [lo, hi) of a frame that `has_runs`, as a rule sees them."""
+    """The rows [lo, hi) of a batch of regular bars, prepared so that a rule can run over them ahead of the engine."""
 
     def __init__(self, desk: Desk, frame: Frame, lo: int, hi: int) -> None:
         self._holding, self._lo, starts = desk.listed[0], lo, frame.number[lo:hi] // NS_PER_S

@@ -71,14 +71,14 @@ class Checkpoint(msgspec.Struct, frozen=True):
 
 
 def retrieved(book: Book, request: PassagesRequested) -> Event:
-    """Return what a book's documents have for a request, without delay. Raises QuorumError."""
+    """Search a book's documents for a prompt's passages, with no simulated delay. Raises QuorumError."""
     from quorum.connectors.documents import passages_for  # noqa: PLC0415 - most books have none
 
     return request.answer(request.observed_at, passages_for(book, request))
 
 
 class Engine:
-    """A replay of one book."""
+    """The event loop of one backtest: it passes data, model answers and fills to the trading core in order of time."""
 
     def __init__(self, desk: Desk, strategy: Strategy, exchange: Exchange, gateway: Gateway, log: Log) -> None:
         """Connect the parts without running anything."""

@@ -24,7 +24,10 @@ class Gateway(Protocol):
 
 
 class Strategy(Protocol):
-    """States a book's targets, and answers for its risk file. See `strategies.host.host.Host`."""
+    """The interface through which a backtest runs the user's strategy and risk file.
+
+    See `strategies.host.host.Host`.
+    """
 
     due: int
 

@@ -1,4 +1,5 @@
-"""Tries a book's own strategy on market data: twice, with restarts, and with other futures.
+"""Checks a strategy for randomness, unsaved state and look-ahead: by running it twice, with restarts, and on altered
+later prices.
 
 The voters are left out, so a check is free and shows what the strategy does alone.
 """

@@ -199,7 +199,10 @@ def run_facts(
     missed: dict[str, int] | None = None,
     doubted: list[str] | None = None,
 ) -> dict[str, object]:
-    """Return the inputs of a completed replay. The last three arguments are facts about a strategy that was not run."""
+    """Return the facts about a finished backtest's inputs, for its summary.
+
+    The last three arguments supply the strategy's warnings when the strategy itself was not run, as in an audit.
+    """
     ended = (ended or {}) | dict(engine.ended_series())
     missed = (missed or {}) | engine.missed_series()
     doubted = doubted or engine.doubted_columns()
@@ -223,7 +226,7 @@ def run_facts(
 
 
 def timing(entries: int, replayed_s: float) -> dict[str, object]:
-    """Return the figures that depend on the machine."""
+    """Return a run's measurements of speed, which differ between machines."""
     return {
         "replayed_s": round(replayed_s, 3),
         "events_per_s": round(entries / replayed_s),

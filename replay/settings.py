@@ -23,7 +23,7 @@ Period = tuple[int | None, int | None]
 
 
 class Sources(msgspec.Struct, frozen=True, kw_only=True):
-    """What a replay reads besides its book."""
+    """The inputs of a backtest besides its book: the archive, the period, and recorded model answers."""
 
     archive: Place
     start_ns: int | None = None
@@ -49,7 +49,7 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Settings(Sources, frozen=True, kw_only=True):
-    """The sources of a run, and what it writes."""
+    """The options of one backtest: its input data, its output folder, and which log and report it writes."""
 
     out: Path
     speed: float | None = None

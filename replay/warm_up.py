@@ -46,7 +46,7 @@ TOOL_TEXTS_NS = 30 * NS_PER_DAY
 
 
 class Past:
-    """The market data from `from_ns` to before `start_ns`, for books with the instruments of `book`."""
+    """The market data from `from_ns` until a backtest's `start_ns`, on which its indicators warm up."""
 
     def __init__(self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0) -> None:
         """Find where the data begins. There may be none."""

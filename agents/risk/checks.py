@@ -1,4 +1,4 @@
-"""The pre-trade checks that no smaller size would pass, and their table. docs/reference/risk.md explains each."""
+"""The pass-or-fail checks on an entry, which a smaller size could not satisfy. docs/reference/risk.md explains each."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ FAILED: Reading = False, "", ""
 
 
 def halted(desk: Desk, holding: Holding) -> Denial | None:
-    """Return a denial while a constraint bars new risk in an instrument."""
+    """Return a denial if a pause, a circuit breaker or the calendar currently forbids entries in an instrument."""
     if not (name := desk.constrained(holding, "stop", "close")):
         return None
     own = (desk.breakers.constraints | holding.constraints).get(name)
@@ -39,7 +39,10 @@ def halted(desk: Desk, holding: Holding) -> Denial | None:
 
 
 def apply(table: list[Check], desk: Desk, holding: Holding, entry: Missing, passed: list[Checked]) -> Denial | None:
-    """Return a denial for the first check that an entry fails. Append what the others have measured to `passed`."""
+    """Run pre-trade checks in order, and return a denial for the first that fails.
+
+    Those that pass are added to `passed`.
+    """
     for reason, limit, measure in table:
         if reading := measure(desk, holding, entry):
             is_passed, limit_value, value = reading
@@ -145,7 +148,9 @@ def _when_traded(terms: Terms, reference: Decimal) -> Decimal:
 
 
 def collar_price(desk: Desk, holding: Holding, terms: Terms) -> Decimal | None:
-    """Return the worst price within the book's collars, if it has any and the venue can bound a fill."""
+    """Return the worst price that the price collars allow for an order; None without collars, or if the venue cannot
+    apply them.
+    """
     limits, side = desk.limits, terms.side
     if not (limits.collar_last_bps or limits.collar_mid_bps):
         return None
@@ -186,7 +191,10 @@ def _reward(desk: Desk, holding: Holding, entry: Missing) -> Reading | None:
 def reward_to_risk(
     desk: Desk, holding: Holding, price: Decimal, stop: Decimal | None, profit: Decimal | None
 ) -> Reading:
-    """Measure the distance to the take-profit over that to the stop. Rounding either to a tick fails no entry."""
+    """Check an entry's reward-to-risk ratio: the distance to its take-profit divided by the distance to its stop.
+
+    An entry does not fail merely because those prices were rounded to a tick.
+    """
     least, tick = desk.exact["min_reward_to_risk"], price_step(price, holding.instrument.tick_size)
     if stop is None or profit is None:
         return not least, figure(least), "no stop" if stop is None else "no target"
@@ -243,7 +251,7 @@ COUNTS: tuple[Check, ...] = (
 
 
 def checks_of(desk: Desk) -> tuple[list[Check], list[Check]]:
-    """Return the rows of `CHECKS` and of `COUNTS` without those whose setting is empty."""
+    """Return the pre-trade checks that the book has turned on, from the tables `CHECKS` and `COUNTS`."""
     settings = asdict(desk.book.breakers) | asdict(desk.limits)
     checks, counts = (
         [row for row in table if settings.get(row[1], True) not in (None, (), {})] for table in (CHECKS, COUNTS)

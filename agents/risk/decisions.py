@@ -106,7 +106,10 @@ def _weight(holding: Holding) -> float | None:
 
 
 def propose(desk: Desk, holding: Holding, entry: Missing, *, needs_confirmation: bool = False) -> str:
-    """Log an entry unless a person has been asked about it, and return the id of its proposal."""
+    """Log the proposal of an entry, and return its id.
+
+    An entry that waited for confirmation keeps its first proposal.
+    """
     if entry.proposal:
         return entry.proposal
     goal, trade, terms, name = holding.goal, holding.trade, entry.terms, holding.name
@@ -149,10 +152,11 @@ def approve_entry(
     clamps: list[Clamp],
     checks: list[Checked],
 ) -> TradeApproved:
-    """Approve an entry of this quantity. `max_notional` bounds its position at the fill, in the book's currency.
+    """Log the approval of an entry of this quantity.
 
-    The entry stands until the goal no longer calls for it. Only one that a collar has turned into a limit order expires
-    by itself, so that it is tried again at a newer price.
+    `max_notional` caps the position's value at the fill price, in the book's currency. The order stays open for as long
+    as it is wanted. Only a market order that a price collar has turned into a limit order expires, to be retried at a
+    newer price.
     """
     proposal, terms, now = propose(desk, holding, entry), entry.terms, desk.now
     stop, profit = entry.stop or _NO_LEVEL, entry.take_profit or _NO_LEVEL
@@ -259,10 +263,10 @@ def log_rejection(desk: Desk, holding: Holding, proposal: str, denial: Denial, r
 
 
 def patience_ends(desk: Desk, holding: Holding, since: int) -> int:
-    """Return when an entry stops waiting for the exits of others, and takes the room that there is."""
+    """Return when an entry stops waiting for other positions to close, and is cut to what the risk limits allow now."""
     return holding.clock.after(since, EXIT_BARS * desk.bar_s * NS_PER_S)
 
 
 def awaits_exits(desk: Desk) -> bool:
-    """Return whether an entry waits for the room that the exits of other instruments make."""
+    """Return whether any entry is waiting for other positions to close, to free capacity under the risk limits."""
     return any(wait.for_exits_since for name in desk.waiting if (wait := desk.holdings[name].wait))

@@ -1,4 +1,4 @@
-"""Judges all entries of one moment together: checks each, shares the room among them, and cuts each to the limits."""
+"""Approves simultaneous entries together: checks each, shares the capacity under the limits, and cuts their sizes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _NUDGE = Decimal("1.0000000000000000000000001")
 
 
 class Request(Struct, gc=False):
-    """An entry that has passed its own checks, and now needs room."""
+    """An entry that has passed its pass-or-fail checks, and must now be fitted under the limits on size."""
 
     holding: Holding
     entry: Missing
@@ -37,9 +37,9 @@ class Request(Struct, gc=False):
 
 
 def judge(desk: Desk, missing: dict[Holding, list[Missing]]) -> Iterator[tuple[Holding, Missing, TradeApproved]]:
-    """Yield the entries that may be placed. The caller must place each before it takes the next.
+    """Run the risk checks on the wanted entries, and yield those approved. Place each before taking the next.
 
-    If not all fit, they wait for the exits that make room, and are then cut in proportion.
+    If they do not all fit under the limits, they wait for pending exits, and are then cut in proportion.
     """
     room = Room(desk, max(desk.equity(), ZERO))
     missing = {holding: entries for holding, entries in missing.items() if entries}
@@ -66,7 +66,10 @@ def judge(desk: Desk, missing: dict[Holding, list[Missing]]) -> Iterator[tuple[H
 
 
 def try_out(desk: Desk, holding: Holding, entry: Missing) -> Cut | Denial:
-    """Return what the checks and the limits would leave of an entry on its own. Nothing changes."""
+    """Do a dry run of the risk checks and limits on one entry.
+
+    Return its allowed size or a denial, and change nothing.
+    """
     denial = checks.halted(desk, holding) or checks.apply(desk.derived(checks.checks_of)[0], desk, holding, entry, [])
     return denial or _cut(Room(desk, max(desk.equity(), ZERO)), Request(holding, entry, [], None), {})
 

@@ -17,7 +17,10 @@ from quorum.agents.desk import Desk, Holding
 
 
 class Exposure(Struct, gc=False):
-    """What the book may come to hold of one instrument. Amounts are in the book's currency."""
+    """The largest long and short position in an instrument if its open entries fill.
+
+    Amounts are in the book's currency.
+    """
 
     holding: Holding
     price: Decimal
@@ -33,7 +36,10 @@ class Exposure(Struct, gc=False):
 
 
 def exposure_of(desk: Desk, holding: Holding, highest: Decimal = ZERO) -> Exposure:
-    """Return an instrument's exposure. `highest` is the price of an entry that is not working yet."""
+    """Return an instrument's position plus its open entries, for the risk limits.
+
+    `highest` is a proposed entry's price.
+    """
     price, position = exact(holding.market.price), holding.position.quantity
     long, short = (position, ZERO) if position > ZERO else (ZERO, -position)
     for order in holding.orders.working.values():
@@ -44,7 +50,10 @@ def exposure_of(desk: Desk, holding: Holding, highest: Decimal = ZERO) -> Exposu
 
 
 class Limit:
-    """A limit on the gross notional of all instruments, in percent of equity. The others differ from it in parts."""
+    """A limit on the gross notional of all instruments, in percent of equity.
+
+    It is the base class of all limits on size.
+    """
 
     is_shared = True
     """Whether it adds up several instruments."""
@@ -78,13 +87,13 @@ class Limit:
 
 
 class Position(Limit):
-    """The notional of one instrument."""
+    """A risk limit on the notional of each single instrument."""
 
     is_shared = False
 
 
 class Weighted(Limit):
-    """The notional of some instruments, or a part of it such as their margin."""
+    """A risk limit on a weighted sum of notionals, such as the exposure of a group of instruments or their margin."""
 
     def __init__(self, desk: Desk, name: str, value: Decimal, weight: Callable[[Holding], Decimal]) -> None:
         super().__init__(desk, name, value)
@@ -95,7 +104,7 @@ class Weighted(Limit):
 
 
 class Quantity(Weighted):
-    """The units that are held of all listings of a symbol."""
+    """A risk limit on the quantity held of one symbol, summed over the venues at which it is listed."""
 
     bounds_fill = False
 
@@ -110,7 +119,7 @@ class Quantity(Weighted):
 
 
 class OrderSize(Limit):
-    """The notional of one order."""
+    """A risk limit on the notional of a single order."""
 
     is_shared, is_passing = False, True
 
@@ -125,7 +134,10 @@ class OrderSize(Limit):
 
 
 class Net(Limit):
-    """The notional on one side, less that of the hedges. A hedge counts from its fill until it has an exit."""
+    """A risk limit on net exposure.
+
+    An opposite position offsets it only once filled, and not while it is being closed.
+    """
 
     is_passing = True
 
@@ -144,7 +156,10 @@ class Net(Limit):
 
 
 class Cash(Limit):
-    """The equity that is tied up as payment, initial margin or fees. A short sale on spot ties up its notional."""
+    """A risk limit on the equity that is tied up in purchases, initial margin and fees.
+
+    A spot short ties up its notional.
+    """
 
     def most(self, equity: Decimal) -> Decimal:
         return equity - super().most(equity)
@@ -175,7 +190,9 @@ class Cash(Limit):
 
 
 class Liquidation(Cash):
-    """The same, but a cross position needs its maintenance margin after a move of so many percent against it."""
+    """A risk limit that keeps enough equity for cross-margined positions to survive an adverse move of a
+    given percent.
+    """
 
     def most(self, equity: Decimal) -> Decimal:
         return equity

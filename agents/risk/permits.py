@@ -29,7 +29,10 @@ _SILENCE = EntryCap(check="risk.code", notional=0.0, reason="the risk file did n
 
 
 def obtain(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> Cut | Denial | None:
-    """Return an entry as far as it is permitted, or why it is not. Return None if it waits for an answer."""
+    """Get an entry cleared by the user's risk file and, if needed, by a person.
+
+    Return the entry at its permitted size, a denial, or None while an answer is pending.
+    """
     permits = holding.permits
     if desk.book.risk.code:
         if not (check := _answered_check(desk, holding, entry, cut)):
@@ -69,7 +72,9 @@ def _find(permits: list[Permit], entry: Missing) -> Permit | None:
 
 
 def pass_time(desk: Desk, holding: Holding) -> None:
-    """End the questions that have lapsed, or whose entries are no longer wanted."""
+    """End the pending confirmations and custom risk checks that have timed out, or whose entries are no
+    longer wanted.
+    """
     permits, legs = holding.permits, {leg.key for leg in holding.goal.entries}
     for permit in list(permits.confirmations):
         if permit.leg not in legs:
@@ -108,7 +113,10 @@ def _answered_check(desk: Desk, holding: Holding, entry: Missing, cut: Cut) -> P
 def caps_at_stop(
     desk: Desk, holding: Holding, side: int, entry: Decimal, stop: Decimal | None
 ) -> list[EntryCap] | None:
-    """Return the risk file's caps that a position would exceed with another stop; None until it has answered."""
+    """Ask the user's risk file about a position with a new stop.
+
+    Return the size caps that it exceeds; None while waiting.
+    """
     key, checks, quantity = (
         (side, 0.0, None, stop),
         holding.permits.checks,
@@ -146,7 +154,7 @@ def _expire_checks(desk: Desk, holding: Holding) -> None:
 
 
 def record_check(desk: Desk, holding: Holding, event: EntryChecked) -> None:
-    """Note the risk file's answer, unless it is late or repeated."""
+    """Store the result of the user's custom risk checks on an entry, unless it is late or a duplicate."""
     for check in holding.permits.checks:
         if check.id == event.request and not check.is_answered:
             check.is_answered, check.caps, check.bars = True, event.caps, holding.market.bars
@@ -170,7 +178,10 @@ def _apply_caps(holding: Holding, check: Permit, cut: Cut) -> Denial | None:
 
 
 def drop_unused_check(desk: Desk) -> None:
-    """Forget an answer that its decision had no use for. It would hold up the other entries, and go out of date."""
+    """Discard a custom risk check's result that was not used.
+
+    It would go stale, and block the checks of other entries.
+    """
     if desk.approvals.checking:
         name, id = desk.approvals.checking
         checks = desk.holdings[name].permits.checks
@@ -188,7 +199,10 @@ def _next_turn(desk: Desk) -> None:
 
 
 def needs_person(desk: Desk, holding: Holding, side: int, cut: Cut) -> bool:
-    """Return whether an entry needs confirmation. If not, bound it so that this holds at the fill, too."""
+    """Return whether an entry needs a person's confirmation.
+
+    If not, cap it so that its fill stays below that threshold.
+    """
     if desk.constrained(holding, "ask"):
         return True
     if (most := desk.exact.get("confirm_above_notional")) is None:
@@ -226,7 +240,7 @@ def ask_person(
 
 
 def not_awaiting_person(holding: Holding, entries: list[Missing]) -> list[Missing]:
-    """Return the entries on sides without an open question. A confirmed one keeps its proposal."""
+    """Return the entries in whose direction no confirmation is pending. A confirmed entry keeps its proposal's id."""
     permits = holding.permits.confirmations
     for entry in entries:
         if permit := _find(permits, entry):
@@ -235,7 +249,7 @@ def not_awaiting_person(holding: Holding, entries: list[Missing]) -> list[Missin
 
 
 def awaiting_person(holding: Holding) -> list[Permit]:
-    """Return an instrument's confirmations that have not been used."""
+    """Return an instrument's requests for a person's confirmation that have not yet led to an order or ended."""
     permits = holding.permits
     return [*permits.confirmations, permits.manual[1]] if permits.manual else [*permits.confirmations]
 
@@ -249,7 +263,7 @@ def refuse(desk: Desk, holding: Holding, permit: Permit, denial: Denial) -> None
 
 
 def end_all(desk: Desk, holding: Holding, reason: Reason) -> None:
-    """End an instrument's questions. What its goal still calls for is asked again."""
+    """Cancel an instrument's pending confirmations and custom risk checks. Entries that are still wanted ask again."""
     holding.permits.checks.clear()
     for permit in awaiting_person(holding):
         _end(desk, holding, permit, Denial(reason))

@@ -21,7 +21,7 @@ from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 
 
 def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Decimal) -> float:
-    """Return the one factor by which a portfolio's weights are multiplied, so that their proportions stay."""
+    """Return the common factor that scales a portfolio's weights down to the risk limits, keeping their proportions."""
     values = {name: float(desk.value(desk.holdings[name])) for name in sorted(desk.active)}
     held = {name: round(value / (float(equity) or 1.0), 6) for name, value in values.items() if value}
     wanted = desk.emit(WeightsWanted, desk.book.name, cause, weights=weights, held=held)
@@ -31,7 +31,7 @@ def scale_weights(desk: Desk, weights: dict[str, float], cause: str, equity: Dec
 
 
 def scale_again(desk: Desk) -> None:
-    """Fit what is left to buy of a portfolio to new limits, so that its proportions stay."""
+    """Rescale the unfinished entries of a rebalance after the risk limits have changed, keeping their proportions."""
     stated = {x: x.signal.stated for x in desk.listed if x.signal.stated and x.signal.stated.unit == "weight"}
     weights = {x.name: leg.size for x, each in stated.items() for leg in each.target.legs if leg.size}
     scale, _ = scale_of_weights(desk, weights)

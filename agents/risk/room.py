@@ -1,4 +1,4 @@
-"""Shares the room under the limits. Only here do instruments compete, and their names and order play no part."""
+"""Shares the unused capacity under the risk limits among entries, whatever the names and order of their instruments."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ Asks = dict[tuple[str, int], Decimal]
 
 
 class Cut(Struct, gc=False):
-    """What the limits leave of an entry. Amounts are in the book's currency."""
+    """The size of an entry after the risk limits have reduced it. Amounts are in the book's currency."""
 
     quantity: Decimal
     unit: Decimal
@@ -37,7 +37,7 @@ class Cut(Struct, gc=False):
 
 
 class Room:
-    """What the limits leave during one decision."""
+    """The unused capacity under each risk limit, tracked while simultaneous entries are approved."""
 
     def __init__(self, desk: Desk, equity: Decimal) -> None:
         self.desk, self.equity, self.limits = desk, equity, limits_of(desk)

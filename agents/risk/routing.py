@@ -20,7 +20,7 @@ from quorum.schemas.events.decisions import Route
 
 
 def route(desk: Desk, holding: Holding, entries: list[Missing]) -> list[Missing]:
-    """Return the entries to judge at this listing. There are none if a new position is better opened at another."""
+    """Choose the cheapest venue for a new position. Return the entries if that is this venue, and otherwise none."""
     entry = entries[0]
     if any(each.position.quantity for each in holding.listings if each is not holding):  # it has had a late fill
         desk.waiting[holding.name] = None

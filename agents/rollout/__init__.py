@@ -1,1 +1,1 @@
-"""Decides who votes while a new model is tried."""
+"""Rolls out a new model in stages: it is measured against the model that it would replace before it may vote."""

@@ -1,7 +1,7 @@
-"""A round: the questions of one moment, answered by a candidate and an incumbent, and measured over one horizon.
+"""Scores a model on trial (the candidate) against the model that it would replace (the incumbent), in rounds.
 
-Every question is measured. Rounds that are less than a horizon apart see much the same move, so they share one outcome:
-asking more often does not make a record look more certain.
+A round is the questions asked at one time, scored over one horizon. Rounds less than a horizon apart see much the same
+price move, so together they count as one outcome. Asking more often therefore adds no false certainty.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 
 
 def add_question(desk: Desk, event: QuestionAsked) -> None:
-    """Add the question to the rounds of the candidates that it asks."""
+    """Register a question for scoring, for each model on trial that is asked."""
     for model in event.models:
         if model in desk.rollout.trials:
             _add_question(desk, event, model)
@@ -61,9 +61,10 @@ def _horizon_end(desk: Desk, holding: Holding, start: int) -> int:
 
 
 def record_verdict(desk: Desk, event: VerdictGiven) -> None:
-    """Record the first answer of a candidate or an incumbent if it is on time, as the vote would count it.
+    """Record the first timely answer of a model on trial, or of the model that it would replace, for later scoring.
 
-    An answer at a stale price counts as HOLD: nobody could trade it, and the model may know the present price.
+    An answer given at a stale price counts as HOLD: nobody could trade at that price, and the model may know a newer
+    one.
     """
     if not desk.rollout.trials:
         return
@@ -84,7 +85,7 @@ def record_verdict(desk: Desk, event: VerdictGiven) -> None:
 
 
 def restate(desk: Desk, event: ActionApplied) -> None:
-    """Restate the prices of the answers that are not scored yet."""
+    """Adjust the start prices of trial models' unscored predictions for a split or a dividend."""
     rounds = (asked for trial in desk.rollout.trials.values() for asked in trial.rounds)
     for question in (question for asked in rounds for question in asked.questions.values()):
         if question.instrument == event.key:
@@ -92,7 +93,9 @@ def restate(desk: Desk, event: ActionApplied) -> None:
 
 
 def close_due(desk: Desk) -> Iterator[ModelStageChanged]:
-    """Close the rounds that are over, once their last bars are in. Yield the changes of stage that follow."""
+    """Score the trial models' predictions whose horizon has ended, and yield the resulting changes of their rollout
+    stage.
+    """
     if not desk.rollout.trials:
         return
     _start_answers(desk)

@@ -34,7 +34,7 @@ _OPERATIONAL = frozenset(
 
 
 class Panel(NamedTuple):
-    """The voters of one question."""
+    """The models that are asked one question: those that vote, and those whose answers are only measured."""
 
     voters: tuple[str, ...]
     """Who votes, in the order of `analysts.models`."""
@@ -49,7 +49,10 @@ def _replaces(desk: Desk) -> dict[str, str]:
 
 
 def trials_of(desk: Desk) -> dict[str, Trial]:
-    """Return the trials by candidate. Each starts in shadow mode."""
+    """Return the state of each model on trial, by name.
+
+    A new one starts in shadow mode: measured, but without a vote.
+    """
     trials = desk.rollout.trials
     if new := [name for name in desk.derived(_replaces) if name not in trials]:
         trials |= {name: Trial(version=version_of(desk.book, name)) for name in new}
@@ -58,7 +61,10 @@ def trials_of(desk: Desk) -> dict[str, Trial]:
 
 
 def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
-    """End the trials of removed candidates, and restart those of changed ones: a record belongs to one version."""
+    """Update model trials after a change of settings.
+
+    A removed model's trial ends, and a changed model starts again.
+    """
     book, trials, known = desk.book, trials_of(desk), [each.model for each in before.rollout.candidates]
     for name, trial in list(trials.items()):
         trial.rounds = [x for x in trial.rounds if all(one.instrument in desk.holdings for one in x.questions.values())]
@@ -78,7 +84,9 @@ def adapt(desk: Desk, before: Book) -> Iterator[ModelStageChanged]:
 
 
 def incumbent_of(desk: Desk, model: str) -> str:
-    """Return the model that a candidate must beat: the latest earlier one with a full vote in its place."""
+    """Return the model that a model on trial must beat: the one that currently holds the vote which it
+    would take over.
+    """
     replaces = desk.derived(_replaces)
     earlier = [name for name in takewhile(model.__ne__, replaces) if replaces[name] == replaces[model]]
     return next((name for name in reversed(earlier) if desk.rollout.trials[name].stage == "full"), replaces[model])
@@ -94,7 +102,7 @@ def _follow_incumbents(desk: Desk) -> None:
 
 
 def objection_to(desk: Desk, model: str) -> str:
-    """Return why a candidate cannot be promoted now, or an empty string."""
+    """Return why a model on trial cannot advance to its next rollout stage now, or an empty string if it can."""
     trial = trials_of(desk)[model]
     if trial.stage not in NEXT:
         return "it has a full vote" if trial.stage == "full" else "it was stopped"
@@ -102,12 +110,16 @@ def objection_to(desk: Desk, model: str) -> str:
 
 
 def reset_due(desk: Desk) -> None:
-    """Ask for a clock tick when the next round closes."""
+    """Set the timer for the next scoring of the models on trial."""
     desk.rollout.due = min([each.rounds[0].due for each in desk.rollout.trials.values() if each.rounds], default=NEVER)
 
 
 def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) -> Iterator[ModelStageChanged]:
-    """Promote a candidate by one stage if its record allows it, or return it to shadow mode with its record."""
+    """Carry out an operator's request to promote or demote a model on trial.
+
+    A promotion is by one stage, and only if the track record allows it. A demoted model loses its vote but keeps its
+    record.
+    """
     trial, verb = trials_of(desk).get(event.model), "promoted" if type(event) is PromotionRequested else "demoted"
     if trial is None:
         reason = "it is not among rollout.candidates"
@@ -125,7 +137,7 @@ def follow_request(desk: Desk, event: PromotionRequested | DemotionRequested) ->
 
 
 def move(desk: Desk, name: str, stage: Stage, reason: str, operator: str = "") -> ModelStageChanged:
-    """Put a candidate into a stage."""
+    """Move a model on trial to another rollout stage, such as shadow mode or a full vote, and log the change."""
     trial = desk.rollout.trials[name]
     trial.stage, trial.in_stage, trial.is_announced, trial.is_held_back = stage, 0.0, False, False
     _follow_incumbents(desk)
@@ -152,7 +164,7 @@ def _votes_on(book: Book, model: str, stage: Stage, question: str) -> bool:
 
 
 def successor_of(book: Book, name: str, with_full_vote: Container[str]) -> str:
-    """Return the later candidate that votes in a candidate's place on every question, or an empty string."""
+    """Return the newer trial model that has fully taken over this trial model's vote, or an empty string."""
     replaces = {each.model: each.replaces for each in book.rollout.candidates}
     later = takewhile(lambda other: other != name, reversed(replaces))
     return next((other for other in later if replaces[other] == replaces[name] and other in with_full_vote), "")
@@ -175,7 +187,10 @@ def _steering(book: Book, name: str) -> object:
 
 
 def terms_of(book: Book, name: str) -> tuple[object, ...]:
-    """Return what a candidate's record depends on. If any of it changes, the record is void."""
+    """Return the settings behind a trial model's track record, such as its prompt.
+
+    If any changes, the record is discarded.
+    """
     replaced = next(each.replaces for each in book.rollout.candidates if each.model == name)
     prompt = book.analysts.prompt, book.analysts.mask, book.features.bar_s
     return _steering(book, name), replaced, prompt, book.rollout.horizon_min

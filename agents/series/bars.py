@@ -1,4 +1,4 @@
-"""The columns of a table of closed bars. It may end after `TIME`."""
+"""The column indexes of a numeric table of closed bars. The columns after `TIME` are optional."""
 
 (
     OPEN,

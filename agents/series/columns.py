@@ -17,7 +17,10 @@ _OWN_BARS_ONLY = "an indicator may read only the candles of one instrument and t
 
 
 class Columns:
-    """Follows the bars of one instrument, in one timeframe. Each call continues where the last one ended."""
+    """Computes indicators over one instrument's bars, as table columns.
+
+    Each call continues where the last one ended.
+    """
 
     def __init__(self, bar_s: int, series: Mapping[str, Series]) -> None:
         """Raise TypeError or ValueError unless each series is a single number that follows from those bars."""

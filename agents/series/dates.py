@@ -32,7 +32,9 @@ def _dates_from(calendar: Calendar | None, first_day: int, length_s: int) -> lis
 
 
 class BarMaker:
-    """Makes the bars of one calendar and one length."""
+    """Builds the `Bar` that a strategy receives from a candle, adding calendar fields such as the
+    minutes to the close.
+    """
 
     def __init__(self, calendar: Calendar | None, length_s: int) -> None:
         self._calendar, self._is_long = calendar, length_s >= DAY_S
@@ -87,9 +89,9 @@ class BarMaker:
 
 
 def intraday_bars(calendar: Calendar | None, length_s: int, starts: Ints, prices: Floats) -> list[Bar]:
-    """Return what a `BarMaker` makes of many bars of a book's first instrument, which are shorter than a day.
+    """Build many intraday `Bar` objects for a book's first instrument at once, as `BarMaker` would one by one.
 
-    `starts` is in s, and `prices` has rows of open, high, low, close and volume.
+    `starts` has the opening times in seconds, and `prices` has the shape (bars, 5): open, high, low, close and volume.
     """
     dates = date_fields(trading_days(calendar), starts, np.full(len(starts), length_s)).T
     days, seconds = np.divmod(starts, DAY_S)

@@ -23,14 +23,17 @@ MAX_NODES = 500
 
 
 class Input(NamedTuple):
-    """The current value of a node."""
+    """A reference from one indicator in the computation graph to the current value of another."""
 
     node: int
     instrument: int = OWN
 
 
 class Node(NamedTuple):
-    """One computation per bar and instrument. It waits until all its inputs have a value."""
+    """One indicator in the computation graph.
+
+    It is computed per bar and instrument, once all its inputs have a value.
+    """
 
     kind: Literal[
         "column", "field", "member", "window", "average", "indicator", "seed", "tone", "published", "position"
@@ -118,7 +121,10 @@ def _record(value: Any) -> Any:
 
 
 class Graph:
-    """Collects nodes, inputs first. Its methods raise TypeError or ValueError, or whatever a formula raises."""
+    """The dependency graph of a strategy's indicators, in the order of evaluation.
+
+    Its methods raise TypeError or ValueError for an invalid indicator, or whatever a user's formula raises.
+    """
 
     def __init__(self, instruments: Sequence[str], bar_s: int) -> None:
         self.instruments = instruments

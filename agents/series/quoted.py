@@ -1,4 +1,4 @@
-"""The series that quotes publish by themselves: the spread, and the imbalance of the order book."""
+"""The series that are derived from quotes without any import: the spread, and the imbalance of the order book."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ QUOTED = SPREAD, "quote.imbalance", DEPTH_IMBALANCE
 
 
 def of_quote(name: str, quote: Row) -> float:
-    """Return a quote's number of a series. A quote without sizes is in balance."""
+    """Compute the named series, the spread or an imbalance, from a quote.
+
+    A quote without sizes has an imbalance of 0.
+    """
     *_, (bid, ask, bids, asks, _, _), _, depth = quote
     if name == DEPTH_IMBALANCE:
         levels = memoryview(depth).cast("d")

@@ -18,7 +18,7 @@ Reader = Callable[[list[Any]], Sequence[Any]]
 
 
 def has_value(value: Any) -> bool:
-    """Return whether a series has warmed up. A record or a window has once its first number has."""
+    """Return whether an indicator has warmed up: its value, or the first number of its tuple or window, is not NaN."""
     return not isnan(value if isinstance(value, (float, int)) else value[0])
 
 

@@ -1,1 +1,1 @@
-"""All that a desk remembers. Each record is written by one folder of `agents`, and read by any."""
+"""All state of the trading core. Each record is written by only one package of `agents`, and may be read by any."""

@@ -1,4 +1,4 @@
-"""What `memory` remembers: closed trades, and the lessons from them."""
+"""The state of the trade memory: closed trades, and the lessons learned from them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ Labels = tuple[str, Direction, Regime, tuple[str, ...], tuple[str, ...]]
 
 
 class Stored(msgspec.Struct, kw_only=True):
-    """The state of a History."""
+    """The arrays in which the history of closed trades is saved."""
 
     count: int = 0
     """Number of trades ever added."""
@@ -46,7 +46,7 @@ class Stored(msgspec.Struct, kw_only=True):
 
 
 class Lesson(msgspec.Struct):
-    """A proposal, and what has become of it."""
+    """A proposed block on a kind of losing entry, with its status: waiting for approval, in force, or ended."""
 
     proposal: LessonProposed
     status: Literal["waiting", "in force"] | Ending = "waiting"
@@ -58,7 +58,7 @@ class Lesson(msgspec.Struct):
 
 
 class Totals(msgspec.Struct, kw_only=True):
-    """Sums over every `TradeClosed`. A trade that breaks even counts as a loss."""
+    """The numbers and summed returns of all winning and losing trades. A trade that breaks even counts as a loss."""
 
     wins: int = 0
     losses: int = 0
@@ -69,7 +69,7 @@ class Totals(msgspec.Struct, kw_only=True):
 
 
 class Opening(msgspec.Struct, kw_only=True):
-    """How a trade began."""
+    """The proposal, market conditions, time and size with which a trade was opened."""
 
     proposal: str
     situation: Situation
@@ -79,7 +79,10 @@ class Opening(msgspec.Struct, kw_only=True):
 
 
 class LessonsState(Timed, kw_only=True):
-    """`due` is the time of the next review or expiry."""
+    """The open and the dismissed lessons (blocks on losing kinds of entries).
+
+    `due` is the time of the next review or expiry.
+    """
 
     lessons: dict[str, Lesson] = {}
     """Open lessons by id."""
@@ -91,7 +94,10 @@ class LessonsState(Timed, kw_only=True):
 
 
 class Memory(msgspec.Struct, kw_only=True):
-    """It stays empty unless `book.keeps_trades`. A situation moves from `pending` to `open`, and then to `closed`."""
+    """A book's memory of its trades and the market conditions at their entries. It is empty unless `book.keeps_trades`.
+
+    A trade moves from `pending` to `open` at its first fill, and to `closed` at its last.
+    """
 
     pending: dict[str, Opening] = {}
     """By approval, or by proposal while a person is asked."""

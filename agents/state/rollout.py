@@ -10,7 +10,7 @@ from quorum.schemas.events.rollout import Stage
 
 
 class Question(msgspec.Struct):
-    """One question of a round."""
+    """A question put to a model on trial and to the model that it would replace, with their answers."""
 
     instrument: str
     deadline_at: int
@@ -21,7 +21,10 @@ class Question(msgspec.Struct):
 
 
 class Round(msgspec.Struct, kw_only=True):
-    """Questions by id. Those asked before `deadline_at`, the first one's, belong to the round."""
+    """Questions asked at about the same time, on which a model on trial is scored as one observation.
+
+    A question belongs to the round if it is asked before `deadline_at`, the deadline of the round's first question.
+    """
 
     incumbent: str
     deadline_at: int
@@ -34,7 +37,7 @@ class Round(msgspec.Struct, kw_only=True):
 
 
 class Trial(msgspec.Struct, kw_only=True):
-    """A candidate's stage and record."""
+    """The rollout stage and the track record of a new model that must earn its vote."""
 
     version: str
     stage: Stage = "shadow"
@@ -54,6 +57,6 @@ class Trial(msgspec.Struct, kw_only=True):
 
 
 class RolloutState(Timed, kw_only=True):
-    """`due` is the time at which the next round closes."""
+    """The state of all models on trial. `due` is the time at which their answers are next scored."""
 
     trials: dict[str, Trial] = {}

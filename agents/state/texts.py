@@ -1,4 +1,4 @@
-"""What `ingestion` remembers of texts."""
+"""The state of the filters on news and tweets, and the recent items that have passed them."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from quorum.agents.text.gist import Gist
 
 
 class ComparedText(msgspec.Struct, kw_only=True):
-    """A text kept for comparison. While it waits, `reason` says why and `expires_at` until when."""
+    """A news item or a tweet that is kept to detect copies and confirmations.
+
+    If the item is being held back, `reason` says why and `expires_at` until when.
+    """
 
     id: str
     key: str
@@ -34,7 +37,7 @@ class ComparedText(msgspec.Struct, kw_only=True):
 
 
 class DoubtedMove(NamedTuple):
-    """A move that a text claims, and that prices have not shown so far."""
+    """A price move that a news item or a tweet claims, and that the market data has not shown so far."""
 
     instrument: str
     claimed_at: int
@@ -85,16 +88,19 @@ class SeenText(msgspec.Struct, kw_only=True):
 
 
 class Bookmark(msgspec.Struct):
-    """The `number` of the last text before an instrument's last question, and how many about it have come since."""
+    """How far the models have read an instrument's news: the last item before their last question, and
+    the count since.
+    """
 
     number: int = 0
     unread: int = 0
 
 
 class Texts(msgspec.Struct, kw_only=True):
-    """`seen` maps the fingerprint of a text's words to the time at which it was first observed, oldest first.
+    """The state of the news filters: recent items, and fingerprints for detecting duplicates.
 
-    If the text does not concern all instruments, there is an entry `FINGERPRINT/INSTRUMENT` for each that it concerns.
+    `seen` maps each fingerprint to when it was first observed, oldest first. An item about only some instruments has
+    one entry `FINGERPRINT/INSTRUMENT` for each of them.
     """
 
     seen: dict[str, int] = {}

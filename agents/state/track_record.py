@@ -1,4 +1,4 @@
-"""A candidate's record, and the rules that read it: when it may be promoted, and when it is demoted or stopped."""
+"""The track record of a model on trial, and the statistical rules for promoting, demoting or stopping it."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class TrackRecord(msgspec.Struct, kw_only=True):
-    """Sums over rounds. A round's questions share its weight equally, because instruments move together."""
+    """Running totals of how well a model on trial has predicted.
+
+    Questions asked at the same time share the weight of one observation, because instruments move together.
+    """
 
     outcomes: float = 0.0
     hits: float = 0.0
@@ -108,7 +111,10 @@ class TrackRecord(msgspec.Struct, kw_only=True):
 
 
 def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> str:
-    """Return why a candidate with `in_stage` outcomes in its stage cannot be promoted, or an empty string."""
+    """Return why a trial model's record does not justify promotion, or an empty string if it does.
+
+    `in_stage` is the number of its predictions that were scored in its current stage.
+    """
     now, needed = record.performance(), settings.min_outcomes
     rules = (
         (
@@ -130,7 +136,10 @@ def objection(record: TrackRecord, in_stage: int, settings: RolloutSettings) -> 
 
 
 def deterioration(record: TrackRecord, settings: RolloutSettings) -> str:
-    """Return how a candidate has got too much worse to vote, or an empty string. Both tests are Page's CUSUM."""
+    """Return why a trial model should lose its vote for declining accuracy, or an empty string.
+
+    Two CUSUM tests (Page) are used: one against chance, and one against the model that it replaces.
+    """
     if record.drawdown >= settings.max_drawdown:
         return f"since its best, it has been wrong {record.drawdown:.0f} more times than right"
     if record.lag >= settings.max_drawdown:
@@ -139,7 +148,7 @@ def deterioration(record: TrackRecord, settings: RolloutSettings) -> str:
 
 
 def silence(record: TrackRecord) -> str:
-    """Return how a candidate has answered too seldom to vote, or an empty string."""
+    """Return why a trial model should lose its vote for failing to answer, or an empty string."""
     if record.missed_in_a_row >= MAX_MISSED_IN_A_ROW:
         return f"it gave no answer in the last {MAX_MISSED_IN_A_ROW} rounds"
     return "it gave no answer in too many of the recent rounds" if record.absence >= MAX_ABSENCE else ""

@@ -29,7 +29,10 @@ from quorum.schemas.events.targets import EntryCap, Levels, Target, Unit
 
 @dataclasses.dataclass(slots=True)
 class Market:
-    """What is known of an instrument's prices. Every row writes to it, which takes longer with a `Struct`."""
+    """An instrument's latest prices and built-in indicators.
+
+    It is a plain class, which is faster to update than a `Struct`.
+    """
 
     price: float = 0.0
     price_before: float = 0.0
@@ -106,7 +109,7 @@ class Balance(Struct, frozen=True, gc=False):
 
 
 class Purchase(Struct, frozen=True, gc=False):
-    """The cash that was exchanged for an open position."""
+    """What an open position in a foreign currency has cost, in that currency and in the book's own."""
 
     cost: Decimal = ZERO
     """In the quote currency."""
@@ -197,7 +200,7 @@ class Trigger(Struct, frozen=True, gc=False):
 
 
 class Answers(Struct):
-    """How far the strategy has answered."""
+    """Tracks which bars the strategy has responded to, and when its next response is overdue."""
 
     saw: int = 0
     """This field and the next are those of its newest `TargetsStated`."""
@@ -223,7 +226,7 @@ class Timing(Struct, frozen=True, gc=False):
 
 
 class Statement(Struct):
-    """A target as it was stated, with what it takes to size it."""
+    """A target position as the strategy sent it, with the unit and scale that turn it into a quantity."""
 
     target: Target
     cause: str
@@ -242,7 +245,10 @@ class Statement(Struct):
 
 
 class Signal(Struct):
-    """What the strategy and the voters want of an instrument. All listings of a routed symbol share the first one's."""
+    """The strategy's latest target and the models' latest vote for an instrument.
+
+    All venues of one symbol share them.
+    """
 
     stated: Statement | None = None
     """The strategy's newest target, even if the vote or an operator overrules it."""
@@ -257,7 +263,7 @@ class Signal(Struct):
 
 
 class Schedule(Struct):
-    """The progress of an entry in the book's `execution.style`."""
+    """The progress of an entry that is worked as a timed series of limit orders, under `execution.style`."""
 
     began_at: int
     price: Decimal
@@ -276,7 +282,9 @@ Author = Literal["strategy", "vote", "operator"]
 
 
 class SizedLeg(Struct):
-    """A leg of a target, with its size in units and its prices on ticks."""
+    """One wanted order of a strategy's target, with its size converted to a quantity and its prices
+    rounded to ticks.
+    """
 
     side: int
     size: float
@@ -307,7 +315,11 @@ class SizedLeg(Struct):
 
 
 class Goal(Struct):
-    """A sized target. It stands until the next target, whatever keeps the book from reaching it."""
+    """The position and orders that the book works towards in one instrument: a strategy's target, converted to
+    quantities.
+
+    A goal stays in place until the next target, even while a halt or a limit keeps the book from reaching it.
+    """
 
     target: Target | None = None
     cause: str = ""
@@ -366,7 +378,10 @@ own stop or take-profit. `manual`: an operator has traded the instrument."""
 
 
 class ExitMemory(Struct):
-    """What one exit remembers of a position, by name. Splits and rolls restate its signed prices and quantities."""
+    """The named values that one exit rule stores about a position.
+
+    Splits and rolls adjust its prices and quantities.
+    """
 
     prices: dict[str, Decimal] = {}
     quantities: dict[str, Decimal] = {}
@@ -374,7 +389,10 @@ class ExitMemory(Struct):
 
 
 class Managed(Struct, kw_only=True):
-    """What the book's `exits` remember of a position. Prices are signed, as in `goals.moves`."""
+    """The facts about a position that the exit rules need.
+
+    Prices are negated for a short, so higher is always better.
+    """
 
     side: int
     opened_at: int
@@ -400,7 +418,7 @@ class Managed(Struct, kw_only=True):
 
 
 class Trade(Struct):
-    """What a position remembers from its first fill on, across targets and rolls."""
+    """The state of an open round trip, such as its size and its stop. It lasts across new targets and futures rolls."""
 
     side: int
     opened_at: int
@@ -430,7 +448,7 @@ class Trade(Struct):
 
 
 class Ending(Struct, frozen=True):
-    """How the desk has last given up a side that the strategy wanted."""
+    """When and why the book last stopped following a strategy's long or short signal, for example at a stop."""
 
     seq: int = 0
     side: int = 0
@@ -453,7 +471,7 @@ class Wait(Struct):
 
 
 class Permit(Struct, kw_only=True):
-    """A question about an entry, to a person or to the book's risk file, and its answer."""
+    """A request to clear an entry, sent to a person or to the user's risk file, with its answer."""
 
     id: str
     leg: LegKey
@@ -474,7 +492,7 @@ class Permit(Struct, kw_only=True):
 
 
 class Permits(Struct):
-    """An instrument's open questions."""
+    """An instrument's pending requests for a person's confirmation, or for the user's custom risk checks."""
 
     confirmations: list[Permit] = []
     checks: list[Permit] = []
@@ -561,7 +579,7 @@ Refused = Literal[OrderRole, "move"]
 
 
 class Backoff(Struct, frozen=True):
-    """How often in a row the venue has ended orders of one kind unasked, and when the next may be sent."""
+    """How many orders of one kind the venue has rejected or canceled in a row, and when the next may be sent."""
 
     count: int
     seq: int
@@ -590,7 +608,7 @@ class Orders(Struct):
 
 
 class Missing(Struct, gc=False):
-    """An entry that a goal calls for, and that is not working."""
+    """An entry order that is wanted, but has not been placed."""
 
     leg: SizedLeg
     terms: Terms

@@ -32,7 +32,7 @@ FRESH_NS = NS_PER_MIN
 
 
 class Schedule(msgspec.Struct):
-    """The scheduled questions about the instruments that share a calendar."""
+    """When the models are next asked about the instruments that share one trading calendar."""
 
     next_at: int
     last_at: int = 0
@@ -41,7 +41,7 @@ class Schedule(msgspec.Struct):
 
 
 class QuestionsState(Timed, kw_only=True):
-    """`due` is the time of the next scheduled question, or of the next look for a bar that one waits for."""
+    """The schedule of questions to the models. `due` is when to ask next, or to check again for a late bar."""
 
     asked: dict[str, tuple[int, float]] = {}
     """By instrument, the last price at its last question, after its time. Only newer data leads to a new question."""
@@ -63,7 +63,10 @@ class Candles(msgspec.Struct):
 
 
 class Search(msgspec.Struct):
-    """A question that waits for passages until a time. `found` has None for an instrument that still lacks them."""
+    """A question to the models that waits for a document search.
+
+    `found` is None for each instrument still without results.
+    """
 
     draft: QuestionAsked
     until: int
@@ -71,7 +74,7 @@ class Search(msgspec.Struct):
 
 
 class DocumentsState(Timed, kw_only=True):
-    """Searches by the id of their question. `due` is the time at which the first is late."""
+    """The pending document searches, by the id of their question. `due` is when the first of them times out."""
 
     open: dict[str, Search] = {}
     alerted_at: int = 0
@@ -82,7 +85,7 @@ class DocumentsState(Timed, kw_only=True):
 
 
 class ScreenState(Timed, kw_only=True):
-    """`due` is the next deadline of the screening model."""
+    """The questions that wait for the cheap screening model. `due` is the earliest of their deadlines."""
 
     asked: dict[str, QuestionAsked] = {}
     """Questions that the screening model has not answered yet, by question id."""
@@ -170,7 +173,7 @@ class Predictions(msgspec.Struct):
 
 
 class OutcomesState(Timed, kw_only=True):
-    """`due` is the time of the next measurement."""
+    """The models' predictions that wait to be scored against later prices. `due` is the time of the next scoring."""
 
     of: dict[str, Predictions] = {}
     """By instrument, for those that have any."""
@@ -180,7 +183,7 @@ class OutcomesState(Timed, kw_only=True):
 
 
 class Voting(msgspec.Struct, kw_only=True):
-    """The states of the modules of `consensus`."""
+    """The whole state of the models' voting: schedules, open questions, and predictions that wait to be scored."""
 
     questions: QuestionsState = field(default_factory=QuestionsState)
     documents: DocumentsState = field(default_factory=DocumentsState)
@@ -207,7 +210,7 @@ class Voting(msgspec.Struct, kw_only=True):
 
 
 def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int = 0) -> int:
-    """Return the earliest deadline. None lies before `known`, so the search ends at the first that equals it."""
+    """Return the earliest deadline of some questions. `known` is a lower bound, which lets the search stop early."""
     due = NEVER
     for question in questions:
         due = min(due, question.deadline_at)

@@ -103,13 +103,15 @@ def folded(text: str) -> str:
 
 
 def skeleton(name: str) -> str:
-    """Return what a name looks like at a glance. Names with the same skeleton are easy to confuse."""
+    """Reduce a name to a form that ignores lookalike characters. Names with the same form are easy to confuse."""
     alike = _SEPARATORS.sub("", folded(cleaned(name)).translate(_STROKES))
     return alike.replace("rn", "m").replace("vv", "w")
 
 
 def hidden(text: str) -> int:
-    """Return how much a text hides: 1 per run of invisible characters inside a word, 3 per run of invisible letters."""
+    """Score a text for hidden content: 1 per run of invisible characters inside a word, 3 per run of
+    invisible letters.
+    """
     if text.isascii() and text.isprintable():
         return 0
     return len(_INSIDE_WORDS.findall(text)) + 3 * len(_TAGS.findall(text))

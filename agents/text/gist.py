@@ -83,7 +83,7 @@ class Gist(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def gist_of(headline: str) -> Gist:
-    """Return the gist of a post or of an article's title."""
+    """Extract the topic, stance, names and numbers of a post or a headline, for comparing it with others."""
     whole = normalized(headline)
     text = whole[:MAX_CHARS]
     stances, names, numbers = ["maybe"] if "?" in text else [], [], []
@@ -106,12 +106,12 @@ def gist_of(headline: str) -> Gist:
 
 
 def covers(known: Gist, new: Gist, at_least_pct: int) -> bool:
-    """Return whether `new` is about the same as `known`, takes the same stance, and adds no name or number."""
+    """Return whether the headline `new` only repeats `known`: same topic, same stance, and no new name or number."""
     return backs(known, new) and similar(new.vector, [known.vector], at_least_pct)[0]
 
 
 def backs(known: Gist, new: Gist) -> bool:
-    """Return whether `new` takes the same stance as `known`, and adds no name or number."""
+    """Return whether the headline `new` takes the same stance as the headline `known`, and adds no name or number."""
     return (
         known.is_complete
         and new.is_complete

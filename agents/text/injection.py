@@ -19,7 +19,7 @@ MAX_SCREENED_CHARS = 20_000
 
 
 class Screening(NamedTuple):
-    """Result of the screen."""
+    """The result of checking a text for prompt injection: its score, and the patterns that matched."""
 
     score: int
     rules: tuple[str, ...]
@@ -27,7 +27,7 @@ class Screening(NamedTuple):
 
 
 class Rule(NamedTuple):
-    """A pattern that is common in text for models and rare in text for people. It counts once per text."""
+    """A weighted pattern that suggests a prompt injection. It adds to a text's score at most once."""
 
     name: str
     weight: int
@@ -205,7 +205,7 @@ BLOB_WEIGHT = 3
 
 
 def screen(text: str) -> Screening:
-    """Return the score of a text, as it was received, and the rules that matched."""
+    """Check a raw text for prompt injection, and return its score and the patterns that matched."""
     text = text[:MAX_SCREENED_CHARS]
     clean = cleaned(text)
     readings = _readings(clean)

@@ -71,5 +71,7 @@ CLAIMS: dict[str, frozenset[str]] = {
 
 
 def claims(tokens: list[str]) -> tuple[str, ...]:
-    """Return the kinds of claims that words make, in the order of CLAIMS."""
+    """Return the kinds of market-moving claims, such as a hack, that a text's words contain, in the
+    order of `CLAIMS`.
+    """
     return tuple(kind for kind, listed in CLAIMS.items() if not listed.isdisjoint(tokens))

@@ -55,7 +55,9 @@ def similar(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bool
 
 
 def contained(one: bytes, others: Sequence[bytes], at_least_pct: int) -> list[bool]:
-    """Return, for each of `others`, whether it contains at least `at_least_pct` percent of the counts of `one`."""
+    """Return, for each text vector in `others`, whether it contains at least `at_least_pct` percent of the features of
+    `one`.
+    """
     if not others:
         return []
     vector = np.frombuffer(one, np.int8).astype(np.int64)

@@ -22,7 +22,7 @@ LARGEST = 7
 
 
 class Table(msgspec.Struct, frozen=True, kw_only=True):
-    """One row for each word or piece of a word."""
+    """The table of word embeddings, with one vector for each word or piece of a word."""
 
     rows: dict[str, int]
     """Row of each piece. A piece that continues a word starts with `##`."""
@@ -36,7 +36,7 @@ class Table(msgspec.Struct, frozen=True, kw_only=True):
 
 @cache
 def table() -> Table:
-    """Return the table, which is read on first use. Raise ArchiveError if it is not the pinned one."""
+    """Return the table of word embeddings, read on first use. Raises ArchiveError if its file has the wrong digest."""
     try:
         data = get_data(__name__, FILE) or b""
     except OSError as error:

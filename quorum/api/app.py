@@ -34,10 +34,10 @@ UPLOAD = "/api/v1/archives"
 
 
 def create_app(sources: Sources, access: Access, *, is_lazy: bool = False) -> FastAPI:
-    """Build the application that serves these books.
+    """Build the web application that serves these books.
 
-    A lazy one imports the `LATER` routes, and numpy with them, after `LAZY_FOR_S` or at the first request that no
-    other matches. That blocks it for most of a second, which does not suit live books.
+    In lazy mode it starts faster, by importing numpy and the routes in `LATER` only after `LAZY_FOR_S` or when a
+    request needs them. That import blocks for most of a second, so live books should not use lazy mode.
     """
     running = AsyncExitStack()
 

@@ -18,7 +18,7 @@ TURN_S = 1.0
 
 
 class Page(Part):
-    """Serves the live books of a log."""
+    """Serves the web UI and the API for live books, from inside the process that trades them."""
 
     def __init__(
         self, event_log: EventLog, access: Access, listener: socket.socket, show: Callable[[Sources], None]

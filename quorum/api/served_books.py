@@ -67,7 +67,9 @@ class StudySummary(msgspec.Struct, frozen=True):
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):
-    """A run, a live book or a study, with what a list shows of it."""
+    """One item that the server shows, with its summary: a backtest, a live book, or a set of backtests
+    such as a sweep.
+    """
 
     id: str = ""
     kind: Literal["run", "live"]

@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class Derived(Generic[T]):
-    """Builds in a thread, once for all callers. A result is freed with its timeline."""
+    """Caches a result that is computed from a book's events, in a thread and once for all requests."""
 
     def __init__(self, build: Callable[[Sequence[Event]], T], *types: type[Event]) -> None:
         """`build` receives the events of these types: type by type, and each type in log order."""

@@ -18,7 +18,7 @@ CLEAR_SPLIT = 1.15
 
 
 def action_id(key: str, action: str, at: int, source: str) -> str:
-    """Return the id of an action. It ends with its source, so that a replay can tell who told it."""
+    """Return the id of a corporate action. It ends with the name of the data source that reported the action."""
     return f"{market_id(key, action, at // NS_PER_DAY)}/{source[:12]}"
 
 
@@ -41,7 +41,9 @@ def _in_utc(local: int, zone: str) -> int:
 
 
 def shows_split(fall: float, ratio: float) -> bool:
-    """Return whether a price that was divided by `fall` is better explained with a split than without."""
+    """Return whether prices show a split: `fall`, the old price over the new, is nearer to the split's
+    ratio than to 1.
+    """
     return fall > 0 and abs(log(fall / ratio)) < abs(log(fall))
 
 

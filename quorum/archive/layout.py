@@ -89,7 +89,10 @@ MONTH, DAY, HOUR = "year=%Y/month=%m", "year=%Y/month=%m/day=%d", "year=%Y/month
 
 
 def with_depth(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
-    """Return a schema with `DEPTH` if it is that of quotes, unless `rows` lack that column."""
+    """Add the column of order-book depth to the schema of quotes, unless `rows` lack it.
+
+    Other schemas are unchanged.
+    """
     has_depth = schema.get_field_index("bid") >= 0 and (rows is None or DEPTH.name in rows.column_names)
     return schema.append(DEPTH) if has_depth else schema
 
@@ -126,7 +129,7 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
 
 
 def encoded_rows(kind: str, table: pa.Table) -> bytes:
-    """Return rows as `write` takes them in one file, which belongs at the top of its topic's folder."""
+    """Encode rows as a single Parquet file, to be stored directly in its topic's folder and not split by date."""
     return encoded(_sorted(kind, _conform(kind, table)))
 
 

@@ -1,7 +1,6 @@
-"""The files that imported daily bars share, and corporate actions: one a year, since a source has few rows in it.
+"""Stores the daily bars and corporate actions of all imports in one shared file per year, to avoid many tiny files.
 
-Their column `source` has the digest that other files have in their name. Their content does not depend on the order in
-which the sources were written.
+The column `source` says which import a row came from. A file's content does not depend on the order of the imports.
 """
 
 from __future__ import annotations
@@ -30,9 +29,9 @@ def shared_file(kind: str) -> str:
 
 
 def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Collection[str]) -> Counter[str]:
-    """Replace the rows of sources, given by digest, and delete those of `gone`. Returns how many files each is in.
+    """Replace some imports' rows in the shared yearly files, and delete the rows of the imports in `gone`.
 
-    Raises ArchiveError and StoreError.
+    Imports are named by their digests. Return the number of files that each is in. Raises ArchiveError and StoreError.
     """
     stored = SCHEMAS[kind].append(pa.field("source", pa.string()))
     plain = stored.set(stored.get_field_index("key"), pa.field("key", pa.string()))

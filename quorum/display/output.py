@@ -29,7 +29,7 @@ def guard_output() -> None:
 
 
 def is_guarded() -> bool:
-    """Return whether the output is guarded. It is in a command, but not in a user's program that calls Quorum."""
+    """Return whether terminal control codes in printed text are being escaped, as they are in the command line only."""
     return isinstance(sys.stdout, _Guarded)
 
 
@@ -53,7 +53,7 @@ def _is_shown(c: str) -> bool:
 
 
 def unguarded(stream: IO[str]) -> IO[str]:
-    """Return the stream below the guard, for data written to a file and for text that is already escaped."""
+    """Return the original output stream, which does not escape control codes. Use it for files and for escaped text."""
     while below := getattr(stream, "below", None) or getattr(stream, "rich_proxied_file", None):
         stream = below
     return stream

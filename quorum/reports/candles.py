@@ -51,7 +51,9 @@ class Shares(msgspec.Struct, frozen=True):
 
 
 def joined(bars: Floats, time_s: Ints, factor: Floats) -> Candles:
-    """Join neighbors with the same time, with prices times `factor`. `bars` are open, high, low, close and volume."""
+    """Merge consecutive bars with the same `time_s` into candles, and multiply their prices by the split factor
+    `factor`.
+    """
     if not len(time_s):
         return Candles()
     opens, highs, lows, closes, volumes = (*(bars[:4] * factor), bars[4] / factor) if factor.ndim else bars[:5]

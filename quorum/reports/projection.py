@@ -45,7 +45,10 @@ class Mark(NamedTuple):
 
 
 class Projection:
-    """The state so far. Its dictionaries hold only immutable values, so `copy` is cheap."""
+    """A book's positions, orders and halts, built up from its events.
+
+    It holds only immutable values, so `copy` is cheap.
+    """
 
     def __init__(self) -> None:
         self.cash: Decimal | None = None

@@ -20,7 +20,7 @@ class Placed(NamedTuple):
 
 
 def track(placements: dict[str, Placed], event: PlacementStarted | PlacementChanged | OrderFilled) -> None:
-    """Apply an executor's event to the unfinished placements."""
+    """Update the list of open orders at the venue with one of the executor's events."""
     if isinstance(event, PlacementStarted):
         placements[event.id] = Placed(event.order, event.quantity)
     elif isinstance(event, OrderFilled):

@@ -72,7 +72,7 @@ class Margin(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
-    """What a book holds of one instrument, and what it thinks of it."""
+    """A book's position in one instrument, with its current signals."""
 
     instrument: str
     price: float | None

@@ -1,1 +1,1 @@
-"""Questions that take many replays, the training of models, and the Python API for scripts and notebooks."""
+"""Research tools that run many backtests or train models, and the Python API for scripts and notebooks."""

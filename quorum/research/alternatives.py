@@ -64,7 +64,7 @@ def _named(given: Any, kind: str) -> dict[str, Any]:
 
 
 def suffix_of(name: str) -> str:
-    """Return what follows the names of an alternative's series."""
+    """Return the suffix `[name]` that tells apart the series of alternative signals in a sweep."""
     return f"[{name}]"
 
 

@@ -115,7 +115,7 @@ def of_instrument(name: str, results: Results) -> Growth:
 
 
 def of_file(path: Path) -> Growth:
-    """Read a CSV file like the frame of `of_frame`."""
+    """Read a benchmark's dated prices or returns from a CSV file, by the rules of `of_frame`."""
     try:
         names = csv.open_csv(path).schema.names  # as times, local dates would be converted to UTC
         table = csv.read_csv(path, convert_options=csv.ConvertOptions(column_types={names[0]: pa.string()}))

@@ -21,7 +21,7 @@ FEATURES = slice(len(Bar._fields), None)
 
 
 class FeatureRows:
-    """The features of a model, whose files need not exist."""
+    """Computes the input rows of a `@columns` strategy from market data, even if its model has not been trained yet."""
 
     def __init__(self, book: Book, code: Code) -> None:
         """Run the model's file. Raises BookError if that fails, or if the model does not fit the book."""

@@ -1,4 +1,4 @@
-"""The table from the idea to reality, for a notebook."""
+"""Shows in a notebook how much fees, slippage and other frictions took from a run's return."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from quorum.strategies.host.loading import has_run
 
 
 class FrictionTable(Table):
-    """The steps, displayed with figures that add up, with their total, and with the `notes` on reading them."""
+    """A table of what each friction, such as fees, changed in a run's return.
+
+    It is displayed with a total and notes.
+    """
 
     def __init__(self, found: Frictions) -> None:
         """Leave the total out of the data, so that a column of changes can be summed."""
@@ -33,7 +36,10 @@ class FrictionTable(Table):
 
 
 def friction_table(run: Finished, archive: Location | None) -> FrictionTable:
-    """Replay a run's frictions with a progress bar. Code that this process has already run needs no further trust."""
+    """Measure each friction's cost by repeating a run, with a progress bar.
+
+    Code already run in this process is trusted.
+    """
     place = None if archive is None else place_of(fspath(archive))
     with keys_restored(), counted_progress("replays") as on_progress:
         return FrictionTable(frictions_of(run, place, [*filter(has_run, run.book.hosted_code)], on_progress))

@@ -21,7 +21,7 @@ ANCHORS = "start", "middle", "middle", "middle", "end"
 
 
 class Sketch(NamedTuple):
-    """The return of a book and of buy and hold, above the book's drawdown. Times are in ns."""
+    """An SVG chart of a run's return beside buy and hold, with its drawdown below. Times are in ns."""
 
     times: Ints
     equity: Floats

@@ -21,14 +21,14 @@ MAX_SPLITS = 10_000
 
 
 class Split(NamedTuple):
-    """Row numbers to choose on, and row numbers to measure the choice on. Both ascend."""
+    """The indexes of the training rows and of the test rows of one split, both ascending."""
 
     train: Ints
     test: Ints
 
 
 class Leg(NamedTuple):
-    """A part of a path: these test rows, traded with what the split of this number chose."""
+    """One part of an out-of-sample track: its test rows, and the number of the split whose winner is traded on them."""
 
     split: int
     rows: Ints
@@ -57,7 +57,7 @@ def combinatorial_splits(rows: int, folds: int, test_folds: int, *, purge: int =
 
 
 def combinatorial_paths(rows: int, folds: int, test_folds: int) -> list[list[Leg]]:
-    """Return the paths through `combinatorial_splits`. Each covers every row once, and no two share a leg."""
+    """Assemble the test folds of `combinatorial_splits` into out-of-sample tracks that each cover every row once."""
     parts = _folds(rows, folds, test_folds)
     legs: list[list[Leg]] = [[] for _ in parts]
     for split, tests in enumerate(combinations(range(folds), test_folds)):

@@ -1,4 +1,4 @@
-"""Lets a desk's turn go before the web UI in the same process. The interpreter lock knows no priorities.
+"""Gives trading decisions priority over the web UI when both run in one process.
 
 Two busy threads get less than half of the speed each, so the UI's long loops wait while the desk decides.
 """

@@ -23,7 +23,7 @@ WRITING = ".writing"
 
 
 def is_failed_write(error: BaseException | None) -> TypeGuard[OSError]:
-    """Return whether an error is the folder's. That of a user's code has a note which says where it was raised."""
+    """Return whether an error came from writing the output folder, and not from the user's own code."""
     return isinstance(error, OSError) and not hasattr(error, "__notes__")
 
 

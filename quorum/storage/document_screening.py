@@ -1,4 +1,4 @@
-"""Keeps passages that give orders to models out of a library of documents."""
+"""Keeps passages that look like prompt injections out of a library of documents."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ SEAM_CHARS = 150
 
 
 def screened(document: Document, warn: Callable[[str], None]) -> Document:
-    """Return a document without the passages that give orders to models, alone or with the next one, and name them."""
+    """Remove a document's passages that look like prompt injections, alone or joined to the next, and report them."""
     passages, is_hostile = document.passages, is_injection(f"{document.source}: {document.title}")
     withheld = {n for n, text in passages.items() if is_hostile or is_injection(text)}
     for one, other in pairwise(passages):

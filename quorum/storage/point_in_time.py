@@ -1,4 +1,4 @@
-"""What a book has known, and since when: the data behind the tools of its voters, in a backtest and live.
+"""Point-in-time data for the lookup tools of voting agents, in a backtest and live.
 
 Every row has the time at which it became known, and a lookup drops the later rows before it does anything else. So no
 result and no error depends on them. Bars are kept in the shares of their first day, which no later split changes.
@@ -66,7 +66,10 @@ class _Text(NamedTuple):
 
 
 class Known:
-    """The data of one book. It is also a `Log`, from which it learns the vetted texts. Only `lookup` is thread-safe."""
+    """The point-in-time data that one book's voting agents can look up. Only `lookup` is thread-safe.
+
+    It also acts as a `Log`, through which it receives the news that has passed the filters.
+    """
 
     def __init__(self, book: Book, update: Callable[[Known, VerdictRequested], None]) -> None:
         """`update` adds what is missing for a request. It is called before each lookup, by one thread at a time."""

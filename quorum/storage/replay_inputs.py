@@ -57,7 +57,7 @@ class WarmUp(msgspec.Struct, frozen=True):
 
 
 def local_places(written: str, folder: Path) -> list[Path]:
-    """Return the local paths that a run may have meant. Most runs lie below the directory they were started in."""
+    """Return the places where a relative path recorded in a run may be, trying the folders above the run."""
     if not written or written.startswith(S3_PREFIX):
         return []
     paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))

@@ -92,7 +92,7 @@ class Column(Generic[N]):
 
 
 class Spool(Generic[S]):
-    """Records in the order of a unique key. Reading holds only the batches whose ranges of keys overlap."""
+    """Sorts records by a unique key in a temporary file. Reading keeps only batches with overlapping keys in memory."""
 
     def __init__(self, kind: type[S], key: Callable[[S], Any]) -> None:
         self._key, self._kind, self._file = key, kind, Scratch()

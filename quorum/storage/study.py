@@ -17,7 +17,10 @@ STUDY = "study.json"
 
 
 class StudyRow(msgspec.Struct, frozen=True):
-    """One candidate. `note` says why it cannot win; it is empty if it can."""
+    """One configuration in a sweep, an experiment or an arena.
+
+    `note` says why it is excluded from winning, or is empty.
+    """
 
     setting: dict[str, Scalar | None]
     metrics: dict[str, float | None]

@@ -34,7 +34,7 @@ TOOL_PERIOD = 200
 
 
 class History:
-    """How much history a book needs, and the events that give it."""
+    """Works out how much past data a live book needs to warm up, and builds the events that deliver it."""
 
     def __init__(self, book: Book, load: Load = load_file) -> None:
         """Run the book's files with `load`. The default is only for a book that the user has named."""
@@ -136,7 +136,7 @@ def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
 
 
 def tables_of(table: BarTable, frames: Iterable[Frame]) -> list[Floats]:
-    """Like `bar_tables`. The bars that are still forming stay in `table`."""
+    """Aggregate market data into each instrument's closed bars, like `bar_tables`. Unfinished bars stay in `table`."""
     count, bar_s = len(table.desk.listed), table.desk.bar_s
     bars = np.concatenate([np.empty((0, b.ROW + 1)), *map(table.add, frames)])
     bars = bars[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))]

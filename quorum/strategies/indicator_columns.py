@@ -32,7 +32,7 @@ STORED = {
 
 
 class IndicatorColumns(Columns):
-    """Columns that are by default those of a lake."""
+    """Computes indicators as table columns; by default the standard set that the lake stores beside its bars."""
 
     def __init__(self, bar_s: int, series: Mapping[str, Series] = STORED) -> None:
         super().__init__(bar_s, series)

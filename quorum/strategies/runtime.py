@@ -1,4 +1,4 @@
-"""Decides whose code each host runs. A log or a topic contains a strategy's source, but that never suffices."""
+"""Decides whether a strategy's code may run on this machine. Finding its source in a log is never enough."""
 
 from __future__ import annotations
 
@@ -42,7 +42,9 @@ def require_trusted(code: Code, named: Collection[Code] = ()) -> None:
 
 
 def live(named: Collection[Code] = ()) -> Load:
-    """Return what loads the files of a book from a journal: the library's, those `named`, and those allowed here."""
+    """Return a loader of strategy files that runs only built-in rules, the files in `named`, and those trusted on this
+    machine.
+    """
 
     def load_trusted(code: Code) -> Mapping[str, object]:
         if not may_run_live(code):

@@ -1,4 +1,4 @@
-"""Runs the first live day's checklist at a testnet: the real executor and adapter, with a list for a log."""
+"""Runs the checklist for a first live day at a venue's testnet, with the real executor and an in-memory log."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ NEAR, FAR = Decimal("0.0002"), Decimal("0.02")
 
 
 class Recorded:
-    """Stands in for a venue, and passes on each call with its result and the requests that it took."""
+    """Wraps a venue's adapter, and reports each call with its result and the requests that it sent."""
 
     def __init__(self, venue: Venue, clock: Callable[[], int], write: Callable[[dict[str, Any]], object]) -> None:
         self.instruments, self._venue, self._clock, self._write = venue.instruments, venue, clock, write
@@ -49,7 +49,7 @@ class Recorded:
 
 
 class Checklist:
-    """Trades a venue's one instrument in the smallest size. The constructor raises VenueError if it cannot."""
+    """Tests a venue by trading one instrument in the smallest size. The constructor raises VenueError if it cannot."""
 
     def __init__(
         self, account: Account, venue: Venue, clock: Callable[[], int], sleep: Callable[[float], object]

@@ -30,7 +30,7 @@ MAX_LAG_MIN = 15
 
 
 class Point(NamedTuple):
-    """A journal entry, and its time in ns."""
+    """A position in a book's log: the number of a journal entry, and its time in ns."""
 
     seq: int = 0
     at: int = 0

@@ -44,7 +44,7 @@ OnEntry = Callable[[int], None]
 
 
 class Span(NamedTuple):
-    """Journal entries on which one release decided."""
+    """A range of a live book's inputs (journal entries) that one version of Quorum processed."""
 
     first: int
     last: int | None
@@ -286,7 +286,9 @@ def _repeat(running: RunningBook, journal: Path, span: Span, log: CheckedLog, on
 
 
 def is_report(line: bytes) -> bool:
-    """Return whether an alert comes from the desk's host or from a part that reads no journal, not from an agent."""
+    """Return whether an alert came from outside the deterministic trading core, so that an audit cannot
+    reproduce it.
+    """
     try:
         alert = msgspec.json.decode(line, type=Head)
     except UNREADABLE:

@@ -193,7 +193,7 @@ class CheckedLog:
 
 
 def difference(recorded: bytes, event: Event) -> DivergedError:
-    """Return the error about a line that is not the rebuilt event."""
+    """Return the audit's error for a logged line that differs from the recomputed event."""
     cut = " without its line break" if recorded == encode(event) else ""
     return DivergedError(
         f"{FILE_OF[type(event)]}.jsonl differs at journal entry {event.seq}:"

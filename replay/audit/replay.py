@@ -75,7 +75,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
 
 
 class Stated(msgspec.Struct, kw_only=True):
-    """The part of a summary that an audit needs in advance. Any error in it leads to a difference."""
+    """The parts of a run's `summary.json` that an audit needs before it starts. If they are wrong, the audit fails."""
 
     interrupted: bool
     run: RunFacts

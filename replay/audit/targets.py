@@ -72,7 +72,7 @@ def _digests(code: Code) -> tuple[str, ...]:
 
 
 class JournaledAnswers:
-    """Stands in for a replay's code: each answer returns to its place in the journal. See `replay.ports.Strategy`."""
+    """Replaces the user's strategy in an audit, by feeding its logged outputs back at their original positions."""
 
     def __init__(self, run: RunDir, desk: Desk) -> None:
         """Open the journal. An outsider's targets are left out, because they come from the archive."""
@@ -115,7 +115,7 @@ class JournaledAnswers:
 
 
 class CheckingFollower(Follower):
-    """Runs a session's code as its host did."""
+    """Runs a live session's strategy again in an audit, to check its outputs against those in the log."""
 
     def __init__(self, name: str, book: Book | None, code: AllowedCode) -> None:
         """Pass `book` if the journal does not contain its settings."""

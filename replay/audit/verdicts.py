@@ -33,7 +33,7 @@ NEVER_MS = 10 * 365 * 86_400_000
 
 
 class AuditGateway(ReplayGateway):
-    """Answers each request as it was answered in the run."""
+    """Supplies the models' answers during an audit, as they were in the original run."""
 
     def __init__(self, run: RunDir, book: Book, replayed: Replayed | None, archive: Place) -> None:
         """Open the sources of the run's verdicts. Raises ArchiveError if one is damaged.
@@ -127,6 +127,6 @@ def _is_unchanged(replayed: Replayed, run: Path, archive: Place) -> bool:
 
 
 def trusted_searches(counts: Mapping[str, int]) -> Iterator[str]:
-    """Yield what an audit takes on trust of documents, given the journal's entries by type."""
+    """Yield a note on the document searches whose results an audit accepts from the log without verifying them."""
     if count := counts.get(PassagesRetrieved.__name__, 0):
         yield f"the results of {count:,} searches in documents, which an audit never repeats"

@@ -220,7 +220,7 @@ def recorded_run(book: Book, archive: object, start_ns: int | None, end_ns: int 
 
 
 class Recording:
-    """One recording into one cassette."""
+    """One session of asking models and saving their answers in a cassette, the cache of model calls."""
 
     def __init__(self, book: Book, root: Path, run: str, lookup: Lookup | None = None) -> None:
         """Open the cassette and add up what was spent according to it. `run` is the recording's id; see `recorded_run`.

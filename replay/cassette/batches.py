@@ -59,7 +59,7 @@ class Batch(msgspec.Struct, kw_only=True):
 
 
 class Ledger(Protocol):
-    """The recording that pays for batches and keeps their answers."""
+    """What the batch API needs from a recording session: charging its budget, and storing the answers."""
 
     budget: CappedBudget
     ended: set[str]
@@ -73,7 +73,7 @@ class Ledger(Protocol):
 
 
 class Batches:
-    """The open batches of a cassette. No other call may be under way while it sends or collects."""
+    """Sends and collects a cassette's requests to providers' batch APIs. No other model call may run meanwhile."""
 
     def __init__(self, root: Path, ledger: Ledger, clients: Mapping[str, ModelClient]) -> None:
         """Take over what earlier recordings have sent to these models. Raises ArchiveError if a file is damaged."""

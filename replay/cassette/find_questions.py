@@ -238,7 +238,7 @@ def estimate(
 
 
 def asked_outside(book: Book) -> list[str]:
-    """Return the outside models that the book asks, its screen first."""
+    """Return the external (not built-in) models that a book asks, with its screening model first."""
     return [name for name in book.asked if book.models[name].is_outside]
 
 

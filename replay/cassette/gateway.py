@@ -50,7 +50,10 @@ class Asked:
 
 
 class ReplayGateway:
-    """Answers requests. An answer depends on the request, the record and the book, never on earlier requests."""
+    """Supplies the models' answers in a backtest, from recordings or built-in voters.
+
+    No answer depends on earlier requests.
+    """
 
     def __init__(
         self,
@@ -232,7 +235,10 @@ def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detai
 
 
 def as_answer_to(recorded: Verdict, request: VerdictRequested, prompt_sha256: str = "") -> Verdict:
-    """Return a recorded verdict as the answer to this request. Only its envelope is new, and its digest if given."""
+    """Reuse a model's recorded answer for a new request.
+
+    Only its ids and times change, and its digest if one is given.
+    """
     at = request.observed_at + recorded.latency_ms * NS_PER_MS
     cause, place = request.origin
     return replace(

@@ -151,9 +151,10 @@ class RecordedVerdicts:
 
 
 class RepeatedVerdicts(RecordedVerdicts):
-    """A replay's verdicts for its what-if, which mostly makes the same requests in the same order.
+    """Supplies a run's recorded model answers when the run is repeated with a change.
 
-    The journal is read as they come, so memory does not grow with it. The first other request loads all of it.
+    While requests come in the original order, the log is streamed. The first different request loads all of it into
+    memory.
     """
 
     def __init__(self, run: Path) -> None:
@@ -215,7 +216,10 @@ def verdicts_of(entries: Iterable[tuple[str, Event]]) -> Iterator[tuple[str, Ver
 
 
 def is_answer(verdict: Verdict) -> bool:
-    """Return whether a verdict is what the model said. Only such a verdict belongs in a cassette."""
+    """Return whether a result came from the model itself, unlike a timeout or an exhausted budget.
+
+    Only those are cached.
+    """
     return isinstance(verdict, VerdictGiven) or verdict.reason in ("refused", "unparsable")
 
 
@@ -254,9 +258,12 @@ def _verdict(place: str, payload: bytes) -> Verdict | None:
 
 
 def check_voters(run: Place | None, book: Book) -> list[str]:
-    """Return a warning for each voter whose latency the record overrules. Raises BookError if its kind differs.
+    """Compare a book's voters with those of a recorded run.
 
-    The verdicts of a run's offline voters are matched by name and prompt alone.
+    Return a warning for each whose recorded latency is used instead.
+
+    Raises BookError if a voter has another kind, since recorded answers of built-in voters are matched only by name and
+    prompt.
     """
     if not isinstance(run, Path) or not (run / BOOK).is_file():  # a cassette or an archive has no book
         return []

@@ -39,7 +39,7 @@ class SharedGateway:
 
 
 class SharedAnswers:
-    """The sources of answers for the runs of one process."""
+    """The models' answers that all of a sweep's backtests in one process share."""
 
     def __init__(self, run: Place | None, cassette: Path | None) -> None:
         """Read the verdicts of a run and of a cassette."""

@@ -65,7 +65,7 @@ class Difference(msgspec.Struct, frozen=True):
 
 
 class Pair(NamedTuple):
-    """A difference that has not been put into words. Most never are."""
+    """Two corresponding events that differ between runs, not yet formatted for display."""
 
     event: Event
     """The one in A, or else in B."""
@@ -193,7 +193,7 @@ def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
 
 
 def consequences(differences: Sequence[Pair]) -> Iterator[Difference]:
-    """Yield the differences that descend from the first, in either run.
+    """Yield the differences between two runs that their first difference caused, by following the events' causal links.
 
     Effects by way of the book's state, such as a smaller order after a loss, have no such chain and are left out.
     """

@@ -66,7 +66,7 @@ _KINDS: dict[type, Kind] = {
 
 
 class Change(msgspec.Struct, frozen=True, kw_only=True):
-    """What to do differently. Whatever is left out stays as it was in the run."""
+    """The changes with which a backtest is to be repeated (a what-if). Anything left out keeps its original value."""
 
     settings: dict[str, Scalar | None] = {}
     """New values by path, such as `risk.order_pct`, or `strategy.with.NAME` for a parameter of the rule."""
@@ -88,7 +88,10 @@ class SettingOption(msgspec.Struct, frozen=True):
 
 
 class ModelOption(msgspec.Struct, frozen=True):
-    """A model that may vote. `votes`: it did in the run. `recorded_only`: it cannot be asked anything new."""
+    """A model that may be chosen for a what-if. `votes` says that it voted in the original run.
+
+    With `recorded_only`, only its recorded answers can be used.
+    """
 
     name: str
     kind: str
@@ -272,7 +275,10 @@ def check_allowed(book: Book, paths: Collection[str]) -> None:
 
 
 def without_voters(book: Book, without: Collection[str]) -> tuple[Book, list[str]]:
-    """Return the book without the trials that involve these models, and its remaining voters. Raises BookError."""
+    """Remove these models from a book's voters and model trials.
+
+    Return the book and its remaining voters. Raises BookError.
+    """
     candidates = book.rollout.candidates
     known = [*book.analysts.models, *(each.model for each in candidates)]
     dropped = {one_of(known, name, "voting model") for name in without}

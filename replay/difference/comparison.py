@@ -46,7 +46,7 @@ _DECIDED = frozenset(
 
 
 class Comparison(Compared, frozen=True, kw_only=True):
-    """Two runs side by side, aligned by cause."""
+    """A comparison of two runs: their settings, their metrics, and the corresponding events that differ."""
 
     first: Difference | None
     """The first event that differs; null if none does."""

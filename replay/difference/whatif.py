@@ -1,4 +1,4 @@
-"""Replays the inputs of a run with a change, and reports how far its recorded answers reached.
+"""Repeats a backtest with a change (a what-if), and reports how many questions its recorded model answers covered.
 
 A run's folder may come from anyone. The buckets that it names are never contacted, and a local archive that it names is
 replayed only if its files have the digests that the run recorded.
@@ -66,7 +66,9 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
 
 
 def same_sources(run: Finished, archive: Place | None) -> Sources:
-    """Like `same_inputs`, for replays that write nothing and must not use answers that were recorded since."""
+    """Return a run's data, period and model answers for repeating it in memory, without answers that were recorded
+    later.
+    """
     sources = _sources(run, archive)
     return msgspec.structs.replace(sources, cassette=None) if run.summary.log == "full" else sources
 
@@ -125,7 +127,9 @@ def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:
 
 
 def check_reproduced(run: Finished, fills: Sequence[OrderFilled], profit: Decimal, unanswered: int) -> None:
-    """Raise DivergedError unless a replay has the run's fills and its profit in cents, and lacked no more answers."""
+    """Raise DivergedError unless a repeated backtest has the original's fills and profit, and no more missing model
+    answers.
+    """
     if difference := _difference(run, fills, profit, unanswered):
         if any(map(is_function, run.book.hosted_code)):
             advice = "its function reads something that has changed since, or draws random numbers; replay it again"

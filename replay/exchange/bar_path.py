@@ -24,7 +24,7 @@ Phase = Literal["open", "inside", "close"]
 
 
 class Leg(msgspec.Struct, frozen=True, gc=False):
-    """A part of a path on which the price moves one way, or stands still."""
+    """One stretch of the assumed price path inside a bar, such as from the open to the low."""
 
     phase: Phase
     """An event at the open carries the row's start, any other its end: a bar does not time its extremes."""
@@ -33,7 +33,9 @@ class Leg(msgspec.Struct, frozen=True, gc=False):
 
 
 def moment_of(frame: Frame, row: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
-    """Read a row; `seen` is what the rows before it have shown of its instrument.
+    """Work out the time span of a bar, trade or quote, for matching orders.
+
+    `seen` sums up the instrument's earlier data.
 
     A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
     such as February or the day on which clocks go forward, starts when the one before it closed. With a
@@ -90,11 +92,13 @@ def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:
 
 
 def shorter_way(bar: Moment) -> tuple[Leg, ...]:
-    """Return the likelier of the two ways: by the low first if the bar has risen, and else by the high."""
+    """Return the likelier price path through a bar: open, low, high, close if it rose, and otherwise the high first."""
     return ways(bar)[bar.values[3] < bar.values[0]]
 
 
 def beyond(bar: Moment, limit: float) -> Leg:
-    """Return the worst way on from a limit that arrived inside a bar and that the close is through: to the extreme."""
+    """Return the worst-case price path after a limit order that arrived inside a bar has filled: on to the bar's
+    extreme.
+    """
     _, high, low, last = bar.values[:4]
     return Leg("close", limit, low if last < limit else high)

@@ -342,12 +342,15 @@ def spent_on(fill: OrderFilled, multiplier: Decimal) -> Decimal:
 
 
 def traded_at(fill: OrderFilled, row: Moment) -> int:
-    """Return the latest time of a fill. One inside a bar carries the bar's end, but precedes a payment due then."""
+    """Return the latest time at which a fill can have happened.
+
+    A fill inside a bar precedes funding due at the bar's end.
+    """
     return min(fill.occurred_at, row.last_at)
 
 
 def with_payments(answers: list[Event], held: Decimal, payments: Callable[[OrderFilled], list[Event]]) -> list[Event]:
-    """Return a row's answers, with the payments that each fill corrects. `held` is the position before the fills.
+    """Return a bar's order reports, with corrections of funding and overnight charges. `held` is the position before.
 
     A bar shows its fills only when it closes, after the rates and nights inside it were charged on the old position.
     Each payment is booked while its position is open: after an entry, and before an exit.

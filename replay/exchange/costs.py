@@ -47,9 +47,9 @@ MINUTE_OVERRUN_PCT = 15.0
 
 @lru_cache
 def usual_overrun_pct(bar_ns: float) -> float:
-    """Return how far a stop fills beyond its trigger on average, in percent of the way to the bar's worst price.
+    """Return a stop's average slippage, in percent of the distance from its trigger to the bar's worst price.
 
-    The trade that triggers a stop is the same in a bar of any length, while that way grows with the root of the length.
+    The real slippage does not depend on the bar's length, but that distance grows with the square root of the length.
     """
     return min(100.0, round(MINUTE_OVERRUN_PCT * sqrt(NS_PER_MIN / bar_ns), 2))
 
@@ -70,7 +70,7 @@ def _share(bps: float) -> Decimal:
 
 
 def on_tick(price: Decimal, side: Side, tick: Decimal | None, limit: Decimal | None = None) -> Decimal:
-    """Round a positive price to a tick against an order, but not beyond its limit, which may be on an earlier tick.
+    """Round a positive fill price to a tick, up for a buy and down for a sale, but never beyond the order's limit.
 
     Without a tick size, the price only loses the digits beyond `PRICE_DIGITS`.
     """

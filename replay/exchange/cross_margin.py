@@ -28,7 +28,7 @@ Paths = dict[int, list[Decimal]]
 
 
 class CrossMargin:
-    """The positions that the whole account backs."""
+    """Simulates the liquidation of cross-margined positions, which share the whole account as collateral."""
 
     def __init__(self, clearing: Clearing, listings: list[Listing]) -> None:
         """Continue from the state of `clearing`."""

@@ -1,7 +1,7 @@
-"""What recorded depth offers to the book's orders: the levels less what it has taken, and a place in the queue.
+"""Fills simulated orders against a recorded order book, tracking the liquidity that they use and their queue positions.
 
-The recording knows nothing of these orders. Whatever it leaves open is decided against them: the market does not
-replace what they took, and the orders that others cancel were behind them.
+The recording does not contain these orders, so the assumptions are pessimistic: liquidity that they took is not
+replaced, and orders that others cancel were behind them in the queue.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ def _size_at(quote: Moment, taker: Side, price: float) -> Decimal:
 
 
 def offered(held: Held, order: Working, quote: Moment) -> Iterator[tuple[float, Decimal]]:
-    """Yield the price and the size that is left of each level within an order's limit, best first."""
+    """Yield the price and size of each order-book level within an order's limit, best first, less what
+    we already took.
+    """
     side = order.request.side
     for price, size in quote.offers(side).items():
         if not order.triggered and SIGN[side] * (price - order.level) > 0.0:
@@ -42,12 +44,12 @@ def offered(held: Held, order: Working, quote: Moment) -> Iterator[tuple[float, 
 
 
 def outlasts(order: Working, quote: Moment) -> bool:
-    """Return whether an order's limit lies beyond the last level that it can take."""
+    """Return whether an order's limit price lies beyond the deepest recorded level of the order book."""
     return _size_at(quote, order.request.side, order.level) == UNKNOWN
 
 
 def is_overdue(order: Working, quote: Moment) -> bool:
-    """Return whether an order is an exit at the market that has waited long enough for more depth."""
+    """Return whether a market exit has waited the maximum time for more liquidity in the recorded order book."""
     return order.reducing and order.triggered and quote.occurred_at - order.active_at >= LONGEST_EXIT_NS
 
 
@@ -58,7 +60,7 @@ def priority(order: Working) -> float:
 
 
 def take(held: Held, side: Side, levels: list[tuple[float, Decimal]], quantity: Decimal, at: int) -> None:
-    """Remove what an order has filled from the best of the levels that it was offered."""
+    """Record the liquidity that a simulated fill has used, best level first, so that it cannot be used twice."""
     for price, size in levels:
         if part := min(size, quantity):
             before, seen_at = held.taken.get((side, price), (ZERO, 0))
@@ -67,7 +69,9 @@ def take(held: Held, side: Side, levels: list[tuple[float, Decimal]], quantity: 
 
 
 def release(held: Held, quote: Moment) -> None:
-    """Forget what the book has taken, as far as it has left the recording too."""
+    """Stop deducting our simulated fills from order-book levels, as far as the recorded levels have
+    shrunk or vanished.
+    """
     for level, (quantity, seen_at) in [*held.taken.items()]:
         size, age = _size_at(quote, *level), quote.occurred_at - seen_at
         if age >= 0 and ZERO < size < UNKNOWN:
@@ -77,7 +81,9 @@ def release(held: Held, quote: Moment) -> None:
 
 
 def reaching(order: Working, trade: Moment) -> Decimal:
-    """Return the size of a trade less the queue ahead of a resting order. It is negative while some of that is left."""
+    """Return how much of a market trade reaches our resting order: its size minus the queue ahead, which may be
+    negative.
+    """
     (price, size, aggressor), side = trade.values[:3], SIGN[order.request.side]
     ahead = UNKNOWN if order.ahead is None else order.ahead
     if side * (order.level - price) > 0.0 and aggressor != side:
@@ -87,7 +93,10 @@ def reaching(order: Working, trade: Moment) -> Decimal:
 
 
 def queue(order: Working, moment: Moment, traded: Decimal) -> None:
-    """Let a limit order join the queue or move up in it, after a row has filled `traded` on its side."""
+    """Update a simulated limit order's queue position after a quote or a trade.
+
+    `traded` is what we filled on its side.
+    """
     side = order.request.side
     if moment.kind == QUOTE and order.may_take and not outlasts(order, moment):
         order.may_take, order.is_taking, order.ahead, order.walked_to = False, False, UNKNOWN, None

@@ -1,4 +1,4 @@
-"""The check that every simulated fill passes: its price lies within its row, give or take the stated costs.
+"""Checks that each simulated fill's price lies within its bar, trade or quote, allowing for the configured costs.
 
 It shares no arithmetic with the matching, so a mistake there stops the run instead of falsifying its result.
 """
@@ -14,7 +14,9 @@ FLOAT_ERROR = 1e-12
 
 
 def check_fill(order: Working, row: Moment, price: float, slippage_bps: float, tick: float) -> None:
-    """Raise StoppedError if a price is better than any in the row, or worse than slippage and one tick explain."""
+    """Raise StoppedError if a simulated fill is better than any market price, or worse than slippage and one tick
+    explain.
+    """
     request = order.request
     if row.kind == QUOTE:
         shown = [*row.values[:2], *(row.offers(request.side) if row.sides else ())]

@@ -1,4 +1,4 @@
-"""Takes the working orders of an instrument along the path of a row, and fills them as the price reaches them.
+"""Fills an instrument's open orders as the price reaches them, along the assumed path through each bar or tick.
 
 A bar does not show whether its high or its low came first. Where that matters, both ways are tried, and the one that
 leaves the book with less at the bar's close counts.
@@ -64,7 +64,9 @@ Ending = type[OrderCanceled | OrderRejected]
 
 
 class Listing:
-    """One instrument at the venue: the book's orders and position in it, and what a row does to them."""
+    """Matches one instrument's open orders against each bar or tick at the simulated exchange, and
+    tracks its position.
+    """
 
     def __init__(self, index: int, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""
@@ -654,7 +656,9 @@ def _is_active(order: Working, moment: Moment, *, from_open: bool) -> bool:
 def ending(
     kind: Ending, request: OrderRequested, number: int, book: str, times: tuple[int, int], reason: str | None
 ) -> Event:
-    """Build the `number`-th and last event of an order: of this kind, or an expiry if there is no reason."""
+    """Build an order's final event, its `number`-th: a cancel or a rejection (`kind`), or an expiry if there is no
+    reason.
+    """
     id, key, order, (at, seen_at) = derived_id(request.id, "exchange", number), request.instrument, request.id, times
     if reason is None:
         return OrderExpired(id=id, key=key, occurred_at=at, observed_at=seen_at, book=book, cause=order, order=order)

@@ -28,7 +28,9 @@ _SIZE_AND_PRICE_COLUMNS = {BAR: ((4, 3),), TRADE: ((1, 0),), QUOTE: ((2, 0), (3,
 
 
 class History(NamedTuple):
-    """What an instrument's rows have shown so far."""
+    """The facts from an instrument's earlier data, such as its previous close, that reveal suspensions and price
+    limits.
+    """
 
     previous_close: float
     """Last price of the previous trading day, adjusted for corporate actions since; 0 if unknown."""
@@ -39,7 +41,10 @@ class History(NamedTuple):
 
 
 def in_units(instrument: Instrument, row: Moment) -> Moment:
-    """Return a row whose sizes count shares or contracts. If they cannot be converted, only its depth is dropped."""
+    """Convert a bar's or tick's volume from money to shares or contracts, if needed.
+
+    Without real volumes, drop its depth.
+    """
     if instrument.volume != "notional":
         return replace(row, sides=()) if row.sides and not instrument.has_volume else row
 
@@ -54,10 +59,9 @@ def in_units(instrument: Instrument, row: Moment) -> Moment:
 
 
 def is_suspended(instrument: Instrument, row: Moment, history: History) -> bool:
-    """Return whether a row is a bar in which nothing traded.
+    """Return whether a bar shows a trading suspension: it has no volume, and its high equals its low.
 
-    A bar with a range has traded, and merely lacks its volume. So has a close that moves before the data has had any
-    volume, as in the early years of an index.
+    A changed close is no suspension if the data has never had volume, as in the early years of an index.
     """
     if row.kind != BAR or not instrument.has_volume:
         return False
@@ -66,7 +70,7 @@ def is_suspended(instrument: Instrument, row: Moment, history: History) -> bool:
 
 
 def is_locked(instrument: Instrument, row: Moment, history: History, side: Side, *, at_close: bool) -> bool:
-    """Return whether a buy meets a locked upper limit, or a sale a locked lower one.
+    """Return whether an order cannot fill because the market is locked limit-up (for a buy) or limit-down (for a sale).
 
     With `at_close`, only a bar's close has to be locked. A quote is locked up once its bid is at the limit.
     """

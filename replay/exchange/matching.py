@@ -32,7 +32,7 @@ LONGEST_OPENING_NS = NS_PER_MIN
 
 
 class Hit(msgspec.Struct, frozen=True, gc=False):
-    """The point of a row's path at which an order trades."""
+    """The price at which a simulated order fills within a bar or tick, before costs, and whether as maker or taker."""
 
     price: float
     phase: Phase
@@ -44,10 +44,10 @@ class Hit(msgspec.Struct, frozen=True, gc=False):
 
 
 def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
-    """Return whether an order trades from the open of the row between these times.
+    """Return whether an order may fill at the open of the bar between these times.
 
-    That includes one that arrives just after a bar's open, which is a far better estimate of its price than the close.
-    It must know nothing newer than the open, or it would look ahead.
+    That includes an order that arrives just after the open, which estimates its price far better than the close does.
+    The order must not be based on anything newer than the open, or the fill would look ahead.
     """
     if order.request.place_from > starts_at:
         return False
@@ -58,7 +58,7 @@ def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
 
 
 def opening_ns(starts_at: int, ends_at: int) -> int:
-    """Return for how long the open of the bar between these times stands for its price."""
+    """Return how long after a bar's start an arriving order still gets the opening price, in ns."""
     return min(ceil(OPENING_SHARE * (ends_at - starts_at)), LONGEST_OPENING_NS)
 
 
@@ -103,7 +103,7 @@ def awaits_row(order: Working, tape: Tape, index: int, calendar: Calendar | None
 def first_hit(
     orders: Iterable[Working], moment: Moment, leg: Leg, entered: Mapping[str, float]
 ) -> tuple[Working, Hit] | None:
-    """Return the order that a leg reaches first, and where; None if it reaches none.
+    """Return the order that one stretch of a bar's price path reaches first, and where; None if it reaches none.
 
     Where the price jumps, market and limit orders go first, by arrival, then stops, then take-profits: a price that
     jumps to a stop has passed the limit of its entry. Where it moves, it touches a trigger before it goes through a
@@ -133,7 +133,7 @@ def first_hit(
 
 
 def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
-    """Return the trade of an active order on a leg, or None if it does not trade there.
+    """Return where an active order fills on one stretch of a bar's price path, or None if it does not.
 
     A stop trades when its trigger is touched, or at the first price if that is beyond it. So does a take-profit, but
     one that has arrived inside a bar waits for the next. A limit order takes what is on offer until it rests. After
@@ -168,7 +168,9 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
 
 
 def stays_marketable(order: Working, moment: Moment) -> bool:
-    """Return whether a row has no price beyond an order's limit."""
+    """Return whether a limit order could fill throughout a bar or tick, because no price there is worse
+    than its limit.
+    """
     if order.request.side == "buy":
         return moment.values[0 if moment.kind == TRADE else 1] <= order.level  # the price, or the high or the ask
     return moment.values[2 if moment.kind == BAR else 0] >= order.level  # the low, or the price or the bid
@@ -185,7 +187,7 @@ def would_lose(entry: Working, guard: Working, hit: Hit, moment: Moment, price: 
 
 
 def tightened(bounds: Prices, order: Working) -> Prices:
-    """Return an instrument's bounds, tightened to the price at which a resting order may start to trade."""
+    """Narrow the range of prices that the simulation may skip, so that it ends where this resting order could fill."""
     buy_below, sell_below, buy_above, sell_above = bounds
     level, order_type, buys = order.level, order.request.order_type, order.request.side == "buy"
     if order_type == "limit":  # touching a limit does not fill it

@@ -34,7 +34,7 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, Overnight
 
 
 def is_night_after(event: Event, end: int) -> bool:
-    """Return whether an event pays for a night after `end`, in ns. A replay's clock runs on, but its period is over."""
+    """Return whether an event is an overnight charge or credit for a night after the backtest's `end`, in ns."""
     is_nightly = type(event) is FundingPaid and event.reason in get_args(Overnight) and not event.cause
     return is_nightly and event.observed_at > end
 
@@ -63,7 +63,7 @@ class _Cost(NamedTuple):
 
 
 class Carry:
-    """The nightly payments of one account."""
+    """Computes a simulated account's nightly borrowing fees, swaps and interest on cash."""
 
     def __init__(self, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""

@@ -24,7 +24,9 @@ VOLUME, RANGE = 1, 2
 
 
 class Moment(msgspec.Struct, frozen=True, gc=False):
-    """A market row in time: its prices occurred from `starts_at` to `last_at`, and were known at `observed_at`."""
+    """A bar, trade or quote with its timing: its prices occurred from `starts_at` to `last_at`, and were known at
+    `observed_at`.
+    """
 
     kind: int
     values: list[float]
@@ -92,7 +94,9 @@ class Working(msgspec.Struct, eq=False, gc=False):
 
 
 class Taken(NamedTuple):
-    """What the book has taken from a level, and when a quote last showed that level."""
+    """The quantity that simulated fills have taken from one order-book level, and when a quote last
+    showed that level.
+    """
 
     quantity: Decimal
     seen_at: int
@@ -183,7 +187,10 @@ class Held(Position, kw_only=True):
 
 
 class Seen(msgspec.Struct, gc=False):
-    """What the rows so far have shown of an instrument. Bars that finer rows cover do not count."""
+    """The simulated exchange's summary of an instrument's market data so far.
+
+    Bars that finer data covers are ignored.
+    """
 
     source: int = BAR
     """The kind of row at which market orders fill now."""
@@ -210,12 +217,15 @@ class Seen(msgspec.Struct, gc=False):
 
 
 def columns_of(seen: Sequence[Seen]) -> list[np.ndarray]:
-    """Return an array by instrument for each field of `Seen`."""
+    """Convert each instrument's summary of market data (`Seen`) to one array per field, for a snapshot."""
     return [np.array(column) for column in zip(*map(msgspec.structs.astuple, seen), strict=True)]
 
 
 def seen_in(columns: Sequence[np.ndarray]) -> list[Seen]:
-    """Undo `columns_of`. The fields that an earlier release did not save get their defaults."""
+    """Rebuild each instrument's `Seen` from a snapshot's arrays.
+
+    Fields that an older release did not save get defaults.
+    """
     return [Seen(*row) for row in zip(*(column.tolist() for column in columns), strict=True)]
 
 

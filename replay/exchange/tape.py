@@ -1,4 +1,4 @@
-"""Keeps `Seen` up to date with the market rows that have passed.
+"""Keeps the simulated exchange's summary of each instrument's market data (`Seen`) up to date, lazily.
 
 `Tape._see` defines what a row changes. Most rows never get there: an instrument's rows are read only when something
 asks about it, and by then later rows have overwritten what nearly all of them would change.
@@ -25,7 +25,7 @@ MAX_LOOPED_ROWS = 64
 
 
 class Tape:
-    """The market rows that have passed. They are read only when something asks what they have shown."""
+    """Buffers past market data, and updates an instrument's latest prices from it only when they are needed."""
 
     def __init__(self, seen: list[Seen], day_offsets: Sequence[int]) -> None:
         """Continue from `seen`, which is updated in place.

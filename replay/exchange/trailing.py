@@ -10,7 +10,7 @@ from quorum.replay.exchange.state import Lot, Moment, Working
 
 
 def trailed(order: Working, lot: Lot, price: float) -> float:
-    """Return the level of a lot's stop once the market has been at a price."""
+    """Return where a trailing stop lies after the market has reached a price."""
     side, level = _side(order), order.level
     for trail in order.request.trails:
         distance = float(trail.distance) * (abs(price) / 100 if trail.in_percent else 1.0)
@@ -21,7 +21,7 @@ def trailed(order: Working, lot: Lot, price: float) -> float:
 
 
 def depends_on_path(order: Working, lot: Lot, bar: Moment) -> bool:
-    """Return whether a bar's best price would have moved a stop to where its worst price reaches it."""
+    """Return whether a trailing stop would be hit inside a bar if the bar's best price came before its worst."""
     side = _side(order)
     best, worst = bar.values[1:3][::side]
     level = trailed(order, lot, best)

@@ -14,7 +14,7 @@ FIRST_ROWS = 256
 
 
 class Bounds(NamedTuple):
-    """Prices at which a working order may trade, once the buyer's (seller's) price reaches or passes them."""
+    """The nearest prices, above and below the market, at which any of an instrument's open orders could fill."""
 
     buy_below: float
     sell_below: float
@@ -26,7 +26,10 @@ UNBOUNDED = Bounds(-inf, -inf, inf, inf)
 
 
 class Watch(NamedTuple):
-    """What a simulated venue waits for. A live desk's venue is external, and nothing is watched for it."""
+    """The prices and times at which simulated orders could fill, so that other data can be skipped.
+
+    It is unused live.
+    """
 
     wake_at: Ints
     """int64[instruments]: time from which every row matters to the venue; NEVER if there is none."""

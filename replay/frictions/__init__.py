@@ -1,1 +1,1 @@
-"""From the idea to reality: what each friction took from the return of a run. See docs/guides/explaining.md."""
+"""Measures how much fees, slippage and other frictions took from a run's return. See docs/guides/explaining.md."""

@@ -45,7 +45,7 @@ from quorum.strategies.host.loading import load_file
 
 
 class Played:
-    """The log of one replay, which keeps only what the table needs."""
+    """A minimal log of one backtest, with only what the table of friction costs needs."""
 
     def __init__(self) -> None:
         """Start without events."""
@@ -74,7 +74,7 @@ class Played:
 
 
 class Replays:
-    """The replays of one run. Each reads the archive and loads the strategy anew."""
+    """Repeats one backtest with some frictions removed. Each repetition reads the data and loads the strategy anew."""
 
     def __init__(self, run: Finished, archive: Place | None, named: Collection[Code]) -> None:
         """Find the run's inputs. Raises QuorumError if one is missing, or its code is neither trusted nor `named`."""

@@ -30,7 +30,9 @@ NOT_LIMITS = (
 
 
 class Conditions(Struct, frozen=True):
-    """A book, and the frictions that come with its data. Each is true only if the data has it."""
+    """The setup of one backtest in the analysis of frictions: the book, and whether funding, spreads and commands
+    apply.
+    """
 
     book: Book
     pays_funding: bool = True
@@ -40,7 +42,9 @@ class Conditions(Struct, frozen=True):
 
 
 def votes_are_strategy(book: Book) -> bool:
-    """Return whether nothing would be left to trade without the book's voters."""
+    """Return whether the models' votes are the book's only source of signals, so that it would not trade
+    without them.
+    """
     return bool(book.asked) and book.strategy.rule in ("none", "portfolio_vote")
 
 
@@ -105,7 +109,10 @@ def _without_votes(given: Conditions) -> Conditions:
 
 
 class Friction(NamedTuple):
-    """One step from the idea to reality. `remove` is applied once all later frictions have been removed."""
+    """One friction, such as fees or slippage.
+
+    `remove` takes it out of a backtest, after all later frictions are out.
+    """
 
     name: str
     label: str
@@ -124,7 +131,7 @@ FRICTIONS = (
 
 
 def chain_to(real: Conditions) -> list[Conditions]:
-    """Return the conditions without any friction, and then after each of `FRICTIONS`. The last is `real`."""
+    """Return the setups from a frictionless backtest to the `real` one, adding one of `FRICTIONS` at a time."""
     chain = [real]
     for friction in reversed(FRICTIONS):
         chain.insert(0, friction.remove(chain[0]))

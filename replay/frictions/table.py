@@ -1,4 +1,4 @@
-"""The table from the idea to reality.
+"""The table that leads from a run's frictionless return to its real return, one friction per row.
 
 Each return is rounded first, and a change is the difference of two of them. So the rows add up at any precision.
 """
@@ -27,7 +27,9 @@ DECIMALS, SHOWN_DECIMALS = 6, 2
 
 
 class FrictionRow(Struct, frozen=True):
-    """What a step adds, and the result after it: in percent of the starting cash, and in the book's currency."""
+    """The change that one friction causes and the result after it, in percent of starting cash and in the book's
+    currency.
+    """
 
     step: str
     change_pct: Decimal
@@ -39,7 +41,10 @@ class FrictionRow(Struct, frozen=True):
 
 
 class Frictions(Struct, frozen=True):
-    """The idea, and then each friction. The changes of the `rows` add up to that of `total`, which is the run."""
+    """A run's frictionless result, followed by the effect of each friction.
+
+    The `rows` add up to `total`, the real result.
+    """
 
     headings: tuple[str, ...]
     rows: list[FrictionRow]

@@ -26,7 +26,7 @@ ATTACK_AT_MIN, ATTACK_MIN, ATTACK_POSTS = 600, 15, 60
 
 
 class Story(NamedTuple):
-    """A story and its effect on the price."""
+    """An invented news story in a synthetic market, and its effect on the price."""
 
     minute: int
     """Minute of the day."""

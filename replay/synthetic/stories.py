@@ -134,7 +134,7 @@ def headline(rng: np.random.Generator, base: str, tone: int) -> Message:
 
 
 def chatter(rng: np.random.Generator, base: str, tone: int) -> Message:
-    """Write a trader's post, in any of the three tones."""
+    """Invent a trader's post for a synthetic market, with a bullish, bearish or neutral tone."""
     return Message(f"synthetic_trader_{int(rng.random() * 40):02d}", headline(rng, base, tone).text)
 
 

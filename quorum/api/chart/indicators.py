@@ -65,7 +65,7 @@ COLD = "Indicators start at the first price here. The rule had seen earlier ones
 
 
 class Drawn(NamedTuple):
-    """An indicator's lines, or the three series of its zones, by field."""
+    """How one indicator is drawn on a chart: its series by field name, shown as lines or as a price zone."""
 
     fields: dict[str, Series]
     is_zone: bool = False
@@ -73,7 +73,7 @@ class Drawn(NamedTuple):
 
 
 class Indicators:
-    """The indicators of one instrument under one book's settings. They follow a timeline as it grows."""
+    """The values of a strategy's indicators for one instrument's chart. They are extended as new events arrive."""
 
     def __init__(self, timeline: Timeline, instrument: str, *, is_live: bool) -> None:
         """Run the rule's file. Raises BookError unless it is trusted on this machine."""
@@ -193,7 +193,10 @@ def _kind(series: Series) -> str:
 
 
 def drawn_for(book: Book) -> tuple[dict[str, Drawn], int]:
-    """Return what to draw by name, and the length of the rule's bars in s, or 0. Raises BookError."""
+    """Return the indicators to draw on a book's chart by name, and their bar length in seconds (0: the book's own).
+
+    Raises BookError if the strategy cannot be loaded.
+    """
     code, features = book.strategy.rule, book.features
     if isinstance(code, str):
         periods = (features.ema_fast, features.ema_slow) if code == "ema_cross" else ()

@@ -25,7 +25,10 @@ AT_ONCE = 100
 
 
 class Trades:
-    """Follows a timeline's bookings, for as long as the book keeps its settings."""
+    """Builds round trips from a book's fills as they arrive.
+
+    A new instance is needed when the book's settings change.
+    """
 
     def __init__(self, timeline: Timeline) -> None:
         self.book = timeline.book

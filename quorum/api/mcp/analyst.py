@@ -27,7 +27,10 @@ At = Annotated[datetime | None, Field(description="A time instead of seq, such a
 
 
 class Analyst:
-    """Reads the books of one `quorum serve`."""
+    """The MCP tools with which an AI assistant reads and explains the books of one `quorum serve`.
+
+    They cannot trade.
+    """
 
     def __init__(self, api: Api) -> None:
         self._api = api

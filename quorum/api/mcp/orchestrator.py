@@ -43,9 +43,9 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def rank(accounts: Sequence[tuple[str, Account]], symbol: str, target: Direction) -> tuple[list[Offer], list[str]]:
-    """Return the offers of these accounts, best first, and why other books with the symbol make none.
+    """Rank accounts by the price after costs at which they could trade a symbol, and say why the others cannot.
 
-    Each account comes with the name of its server. Raises QuorumError if the offers cannot be compared.
+    Each account comes with the name of its server. Raises QuorumError if the prices cannot be compared.
     """
     found = [(*each, ticker) for each in accounts for ticker in each[1].tickers if is_named(ticker.instrument, symbol)]
     if len({account.real_money for _, account, _ in found if account.accepts_orders}) > 1:
@@ -90,7 +90,10 @@ def _obstacle(account: Account, ticker: Ticker, target: Direction, newest: int) 
 
 
 class Orchestrator:
-    """Runs `NAME/venue` for each named API, and `NAME/analyst` unless it can trade."""
+    """An MCP server that combines several deployments.
+
+    It offers each one's venue tools, and its analyst tools unless it can trade.
+    """
 
     def __init__(self, apis: Mapping[str, Api], *, trading: bool) -> None:
         self._trading = trading

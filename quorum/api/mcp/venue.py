@@ -39,7 +39,10 @@ def is_named(instrument: str, symbol: str) -> bool:
 
 
 class Venue:
-    """The books of one `quorum serve`. With `trading`, runs are hidden: a stranger may have chosen their names."""
+    """The MCP tools for the prices, accounts and orders of one `quorum serve`.
+
+    With `trading`, backtest runs are hidden, because a run's name could carry a prompt injection.
+    """
 
     def __init__(self, api: Api, *, trading: bool) -> None:
         self._api, self._trading = api, trading

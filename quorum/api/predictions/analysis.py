@@ -53,7 +53,7 @@ FRESH = (
 
 
 class Subject(NamedTuple):
-    """One instrument of one book."""
+    """The instrument and the book that a request for the models' analysis is about."""
 
     source: Source
     timeline: Timeline
@@ -132,7 +132,10 @@ class Analysis(msgspec.Struct, kw_only=True):
 
 
 def moment(source: Source, timeline: Timeline, at: int | None) -> tuple[BookState, int]:
-    """Return the state at a time, and that time. Live books go by the clock, so signals expire if the desk is down."""
+    """Return a book's state at a time (by default the latest), and that time.
+
+    For a live book the latest time is the wall clock, so its signals expire even if its trading process is down.
+    """
     end = max(timeline.now, time.time_ns()) if source.kind == "live" else timeline.now
     if at is None:
         return timeline.state_at(timeline.last_seq), end
@@ -154,7 +157,9 @@ def signals_of(source: Source, book: Book, state: BookState, now: int) -> list[A
 
 
 def cautions(source: Source, timeline: Timeline, problem: str) -> list[str]:
-    """Return why a book's votes may not be current. `problem` is that of `Sources`."""
+    """Return warnings that a book's votes may not be current: it is a backtest, or its live log has the given
+    `problem`.
+    """
     if source.kind == "live":
         return [problem] if problem else []
     return [BACKTEST] if timeline.has_votes else [BACKTEST, NO_VOTES]

@@ -58,7 +58,7 @@ class ModelAnswer(msgspec.Struct, kw_only=True):
 
 
 class RecordedVote(msgspec.Struct, kw_only=True):
-    """How one question ended."""
+    """The result of the models' vote on one question, as the log recorded it."""
 
     event: str
     """Id of the event that closed the question."""
@@ -153,7 +153,7 @@ QUESTIONS = Derived(Questions, QuestionAsked, VerdictGiven, VerdictFailed, Outco
 
 
 def logged_answer(event: VerdictGiven | VerdictFailed) -> ModelAnswer:
-    """Return a verdict of the log as an answer."""
+    """Convert a model's logged verdict to the `ModelAnswer` that the API returns."""
     if isinstance(event, VerdictFailed):
         return ModelAnswer(model=event.model, event=event.id, failure=event.reason)
     return msgspec.structs.replace(answer_of(event.model, event), event=event.id)

@@ -40,9 +40,9 @@ METHOD = (
 
 
 class Columns(NamedTuple):
-    """Tables by model, the vote last. Each is sorted by `at`, the time of the answer.
+    """Each model's answers and outcomes as arrays sorted by time, with the combined vote last.
 
-    As columns, a year of answers and outcomes is filtered in milliseconds.
+    In this form, a year of data is filtered in milliseconds.
     """
 
     symbols: list[str]
@@ -91,14 +91,14 @@ def where(table: Table, name: str, code: int) -> Table:
 
 
 class AccuracyPeriod(msgspec.Struct, kw_only=True):
-    """The predictions made in one period."""
+    """The hit rate of the predictions that were made in one period."""
 
     start: int
     accuracy: HitRate
 
 
 class Latency(msgspec.Struct, kw_only=True):
-    """Time to a valid answer."""
+    """How long a model took to give a valid answer: mean, median, 99th percentile and maximum, in milliseconds."""
 
     mean_ms: float
     p50_ms: float
@@ -107,7 +107,7 @@ class Latency(msgspec.Struct, kw_only=True):
 
 
 class ModelScore(msgspec.Struct, kw_only=True):
-    """The record of one model, or of the vote under the name `consensus`."""
+    """The accuracy, calibration, latency and cost of one model, or of the combined vote under the name `consensus`."""
 
     model: str
     accuracy: HitRate | None
@@ -151,7 +151,7 @@ class ScoreOptions(msgspec.Struct, kw_only=True):
 
 
 class ModelScores(msgspec.Struct, kw_only=True):
-    """The records of a book's models. The vote comes last."""
+    """The accuracy and cost of each of a book's models, followed by those of their combined vote."""
 
     book: str
     kind: Literal["run", "live"]

@@ -40,7 +40,7 @@ _EVENTS = {"type": "array", "items": {"$ref": "#/components/schemas/Event"}}
 
 
 class Stored(msgspec.Struct, frozen=True):
-    """The events are in the log. One whose id was sent before counts once."""
+    """The response that confirms that posted events were stored. An event whose id was sent before counts only once."""
 
     count: int
 

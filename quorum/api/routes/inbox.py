@@ -26,7 +26,10 @@ MAX_ITEMS, MAX_GAPS = 200, 10
 
 
 class Item(Entry, frozen=True, kw_only=True):
-    """An event of the book with the id `book`, which is empty for an alert about the cluster."""
+    """An entry in the operator's inbox: an event, and the id of its book.
+
+    `book` is empty for an alert about the cluster.
+    """
 
     book: str
     subject: Entry | None = None
@@ -34,7 +37,7 @@ class Item(Entry, frozen=True, kw_only=True):
 
 
 class LessonItem(Item, frozen=True, kw_only=True):
-    """A lesson that waits or is in force, if the loaded part of the log has its proposal."""
+    """An inbox entry for a lesson (a learned block on losing entries) that awaits approval or is in force."""
 
     status: str
     evidence: list[str]
@@ -70,7 +73,10 @@ class DeadLetter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Inbox(msgspec.Struct, frozen=True, kw_only=True):
-    """Trades and texts are listed oldest first, alerts and dead letters newest first."""
+    """What needs an operator's attention.
+
+    Waiting trades and texts are oldest first; alerts and refused records newest first.
+    """
 
     trades: list[Item] = []
     texts: list[Item] = []

@@ -24,7 +24,7 @@ HEARTBEAT_S = 15.0
 
 
 class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
-    """A live book."""
+    """A book that is trading now, as the overview lists it."""
 
     id: str
     health: BookStatus
@@ -32,7 +32,7 @@ class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """A folder that a replay wrote."""
+    """A saved backtest, as the overview lists it."""
 
     id: str
     name: str

@@ -41,7 +41,7 @@ BookId = Annotated[str | None, Query(description=BOOK)]
 
 
 class AnalysisRequest(BaseModel, extra="forbid"):
-    """What to analyze."""
+    """The body of a request for the models' view of a symbol."""
 
     symbol: str = Field(min_length=1, max_length=MAX_NAME_CHARS, description=SYMBOL, examples=["BTC"])
     book: str | None = Field(None, max_length=MAX_NAME_CHARS, description=BOOK)

@@ -26,7 +26,7 @@ router = APIRouter(prefix="/api/v1", tags=["what if"])
 
 
 class MetricRow(msgspec.Struct, frozen=True):
-    """A metric of each run."""
+    """One performance metric, with its value in each of the compared runs."""
 
     metric: str
     label: str

@@ -42,9 +42,10 @@ class TargetsRequest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
 
 class TargetsReceipt(msgspec.Struct, frozen=True):
-    """`accepted` targets are the book's goals, as far as votes and limits allow. `sent` ones wait in its log.
+    """The response to target positions that an outside strategy has posted.
 
-    `warnings` names those that came too late to open a position.
+    `accepted` means that the book now trades towards them, within its votes and limits. `sent` means that they are
+    stored but not yet processed. `warnings` names the targets that came too late to open a position.
     """
 
     id: str

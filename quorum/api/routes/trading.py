@@ -34,7 +34,10 @@ UNANSWERED = {"description": "The request was sent, but the book has not answere
 
 
 class OrderRequest(BaseModel, extra="forbid"):
-    """The side to be on. A position cannot be added to or closed in part, so `flat` takes no quantity or prices."""
+    """A manual order that asks to be long, short or flat.
+
+    It cannot add to a position or close a part, so `flat` takes no quantity or prices.
+    """
 
     instrument: str
     target: Target

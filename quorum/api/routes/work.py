@@ -52,14 +52,14 @@ Working = Annotated[Jobs, Depends(_jobs)]
 
 
 class Bases(msgspec.Struct, frozen=True):
-    """What a draft can start from, besides a run."""
+    """The archives and book files from which a new book can be created in the web UI."""
 
     archives: list[str]
     books: list[str]
 
 
 class Form(msgspec.Struct, frozen=True):
-    """A draft's choices, and for each action either its command lines or why it is not possible."""
+    """The form for a new book: its options and, for each action, the commands that would run or why they cannot."""
 
     options: Changeable
     featured: list[str]
@@ -72,7 +72,7 @@ class Form(msgspec.Struct, frozen=True):
 
 
 class JobRequest(Draft):
-    """A draft, and what to do with it."""
+    """A request to start a job: the book as drafted on the form, and an action such as backtesting or saving it."""
 
     action: OnDraft
 

@@ -127,7 +127,7 @@ def _open_orders(timeline: Timeline, state: BookState) -> Iterator[Order]:
 
 
 def order_of(timeline: Timeline, request: TradeRequested) -> Order:
-    """Return what has come of a request."""
+    """Return the current status of a manual order request."""
 
     def since(kind: type[E]) -> list[E]:
         return timeline.between(request.seq, timeline.last_seq, kind)

@@ -53,7 +53,7 @@ def _one_error(value: object, validate: ValidatorFunctionWrapHandler) -> object:
 
 
 class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False):
-    """What to do differently. Whatever is left out stays as it was."""
+    """The changes with which a backtest is to be repeated. Anything left out keeps its value from the original run."""
 
     settings: dict[Word, Annotated[bool | Whole | float | Word | None, WrapValidator(_one_error)]] = Field(
         default={}, max_length=500, description="New values by path.", examples=[{"risk.order_pct": 5}]
@@ -63,7 +63,7 @@ class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False)
 
 
 class Draft(WhatIfRequest):
-    """A book, as changes to something that exists."""
+    """A new book as drafted in the web UI: an existing archive, book or run, and the changes to apply to it."""
 
     base: Word = Field(description="An archive or a book from /api/v1/workspace, or the id of a run.")
     name: Word = Field(default="", description="Of the new book and run. Default: a free one.")
@@ -73,7 +73,7 @@ class Draft(WhatIfRequest):
 
 
 class Planner:
-    """The choices that a draft has, and the commands that carry it out. Methods read files and raise QuorumError."""
+    """Turns a book drafted in the web UI into `quorum` commands, and lists its options. Methods raise QuorumError."""
 
     def __init__(self, draft: Draft, workspace: Workspace | None, run: Path | None) -> None:
         """`run` is the folder of the draft's base, if that is a run."""

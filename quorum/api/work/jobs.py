@@ -56,7 +56,7 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 class Job(msgspec.Struct):
-    """Work that a request has started."""
+    """A background task, such as a backtest or an import, that was started through the API."""
 
     id: str
     action: Action

@@ -39,7 +39,7 @@ _CHAT = re.compile(r"claude-[a-z]{4,}-[\d-]+|gpt-[4-9][\d.o]*(-mini|-nano)?")
 
 
 class Workspace:
-    """Paths are relative to `root`, as a command line there writes them."""
+    """The folder in which the server may create books, data and runs. Its paths are relative to `root`."""
 
     def __init__(self, root: Path) -> None:
         self.root = root.resolve()

@@ -1,4 +1,6 @@
-"""Fetches the newest stored bars again, so that a download adds none with other units, prices or hours."""
+"""Downloads the newest stored bars again and compares them, to catch a change of units, prices or hours
+at the source.
+"""
 
 from __future__ import annotations
 

@@ -57,7 +57,7 @@ class State(msgspec.Struct, kw_only=True):
 
 
 class CompletedSpans:
-    """The completed spans, in memory and in the archive."""
+    """The time spans that a download has finished. They are saved in the archive, so that it can resume."""
 
     def __init__(self, store: Store, request: BackfillRequest) -> None:
         """Read the state of an earlier backfill. Raises ArchiveError if the file is invalid."""

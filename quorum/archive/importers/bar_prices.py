@@ -25,9 +25,9 @@ _FILLS = "which also stands for the open, high and low, so orders fill at the ne
 
 
 def bar_prices(columns: Picked, written: Picked, batch: Batch) -> Picked:
-    """Return the four prices from the `columns` that were read. `written` has them as the file states them.
+    """Return the open, high, low and close of imported bars. `written` has the columns as the file wrote them.
 
-    Without their own columns, they are the adjusted ones, the midpoints, one side's, or else all the close.
+    If the file lacks plain prices, use adjusted prices, midpoints, bids or asks, or else the close for all four.
     """
     names = {price: price if price in columns else f"adjusted_{price}" for price in OHLC}
     if columns.keys() >= set(names.values()):

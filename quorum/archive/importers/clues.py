@@ -27,7 +27,7 @@ _BINANCE_FOLDERS = re.compile(r"/(spot|futures/[uc]m)/(daily|monthly)/")
 
 
 def of_file(path: Path, table: pa.Table, batch: Batch) -> Facts:
-    """Return what a file tells about all of its instruments."""
+    """Infer facts about a file's instruments, such as their exchange, from its name, folders and vendor."""
     vendor = batch.vendor
     facts = read(f"as in the files of {vendor.name}", exchange=vendor.exchange, volume=vendor.volume)
     if named := tradingview_name(path.name):
@@ -48,7 +48,10 @@ def of_file(path: Path, table: pa.Table, batch: Batch) -> Facts:
 
 
 def of_rows(picked: Picked, keys: pa.DictionaryArray, own_symbol: str, batch: Batch) -> dict[str, Clues]:
-    """Return the clues about each instrument, from its first row. Raises ArchiveError if they contradict its id."""
+    """Infer facts such as the currency from each instrument's first row.
+
+    Raises ArchiveError if they contradict its id.
+    """
     names, found = keys.dictionary.to_pylist(), {}
     firsts = np.unique(keys.indices.to_numpy(), return_index=True)[1].tolist() if names[1:] else [0]
     for row in firsts if len(keys) else ():

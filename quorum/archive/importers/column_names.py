@@ -143,7 +143,10 @@ KNOWN = frozenset(name for fields in SYNONYMS.values() for names in fields.value
 
 @lru_cache(64)
 def fields_among(kind: str, columns: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
-    """Return each field of a kind with its plain column, or "". `openPrice` counts as `open_price`."""
+    """Match a file's column names to the fields that a kind of data needs; "" if missing.
+
+    `openPrice` matches `open_price`.
+    """
     return tuple(
         (field, next((each for name in names for each in (name, name.replace("_", "")) if each in columns), ""))
         for field, names in SYNONYMS[kind].items()
@@ -151,7 +154,9 @@ def fields_among(kind: str, columns: tuple[str, ...]) -> tuple[tuple[str, str], 
 
 
 def affixed_prices(columns: Iterable[str]) -> dict[str, str]:
-    """Return the price in each of four columns such as `OpenFixed` or `MidHigh`, if there is just one such set."""
+    """Find open, high, low and close columns with a common prefix or suffix, such as `MidHigh`, if only one such set
+    exists.
+    """
     sets: dict[str, dict[str, str]] = defaultdict(dict)
     for name in columns:
         for price in OHLC:

@@ -52,7 +52,7 @@ _STORED = SCHEMAS["actions"].set(1, pa.field("key", pa.string()))
 
 
 class Told(NamedTuple):
-    """An action as a source tells it."""
+    """A split, a dividend or another corporate action, as a data source reports it."""
 
     key: str
     at: int
@@ -70,18 +70,22 @@ def simplest(ratio: float, error: float = 2e-4) -> float:
 
 
 def distributions(dividends: Floats, gains: Floats) -> Floats:
-    """Return what a fund paid on each day. For some, Yahoo's dividends include the capital gains, so are never less."""
+    """Return a fund's total payout on each day, without counting capital gains twice where Yahoo's dividend includes
+    them.
+    """
     return dividends if (dividends >= gains).all() else dividends + gains
 
 
 def per_new_share(paid: Floats, ratios: Floats, implied: Floats, slack: Floats) -> Floats:
-    """Restate the dividends that Yahoo gives per old share on the day of a split, as its adjusted close `implied`."""
+    """Convert a dividend on the day of a split to post-split shares, if that matches what Yahoo's adjusted close
+    `implied`.
+    """
     restated = paid / np.where(ratios > 0, ratios, 1)
     return np.where(np.abs(restated - implied) <= slack, restated, paid)
 
 
 def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
-    """Return whether payouts exceed a tenth of the price `before`, yet it never fell by a quarter of them.
+    """Return which dividends look like data errors: over 10 % of the price, though it fell by under a quarter of them.
 
     Yahoo has many dividends a hundred times too large, mostly in London, and may adjust its closes by them.
     It also misdates real ones by a day, so a fall by most of one in the bar before or after counts too.
@@ -91,7 +95,10 @@ def is_unreal(paid: Floats, before: Floats, low: Floats) -> Mask:
 
 
 def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
-    """Return the events of a source. Different dividends of one day add up. Raises ArchiveError."""
+    """Convert one source's corporate actions to events, adding up different dividends of one day.
+
+    Raises ArchiveError.
+    """
     events: dict[str, ActionTaken] = {}
     for key, at, action, value, symbol in dict.fromkeys(told):
         name = action_id(key, action, at, source)
@@ -117,7 +124,7 @@ def _table(told: Iterable[Told], batch: Batch) -> pa.Table:
 
 
 def filled(batch: Batch, told: Iterable[Told]) -> Batch:
-    """Fill a batch with a list of actions. Raises ArchiveError."""
+    """Put a list of corporate actions into an import batch as its rows. Raises ArchiveError."""
     table = _table((each for each in told if each.at > EARLIEST_NS), batch)  # no prices can be stored before either
     batch.report.kind, batch.report.rows_read = "actions", len(table) + batch.report.rows_dropped
     batch.table = table.append_column(ROW, pa.array(range(1, len(table) + 1), pa.int64()))
@@ -125,7 +132,7 @@ def filled(batch: Batch, told: Iterable[Told]) -> Batch:
 
 
 def actions_of(batch: Batch) -> pa.Table:
-    """Return the actions of a batch that has been examined, and count them in its report."""
+    """Return the corporate actions of a validated import batch, and count them in its report."""
     table, is_adjusted = batch.table, batch.report.prices == "adjusted"
     if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
         told: list[Told] = []
@@ -211,7 +218,7 @@ def _told(key: str, at: int, action: str, text: str) -> Told:
 
 
 def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
-    """Say whether daily closes are adjusted."""
+    """Note in the import report whether the file's daily closes are adjusted for corporate actions."""
     is_known = not is_own or batch.vendor.name == "Yahoo"  # yfinance drops `Adj Close` when it adjusts
     if (is_own and "adjusted_close" in columns) or (
         columns.keys() & ACTIONS[1:3] and not (is_known or _are_computed(columns))

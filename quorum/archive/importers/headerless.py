@@ -31,7 +31,7 @@ def time_column(table: pa.Table) -> str:
 
 
 def named_by_values(table: pa.Table) -> dict[str, str]:
-    """Return the file's column for each of ours that can be told."""
+    """Work out from their values which columns of a headerless file hold the time, the prices and the volume."""
     table = table.slice(0, ROWS)
     if table.num_columns == len(_METASTOCK) + 1 and all(map(mostly, table.columns, _METASTOCK.values())):
         return {field: name for field, name in zip(_METASTOCK, table.column_names, strict=False) if field != "period"}

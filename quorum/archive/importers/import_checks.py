@@ -28,7 +28,7 @@ _COMPARED = ["key", "occurred_at", "close"]
 
 
 class Vetting:
-    """Looks at the sources of one import in turn. Every method raises ArchiveError."""
+    """Checks each file of an import before anything is written. Its methods raise ArchiveError to refuse the import."""
 
     def __init__(self, settings: Settings, previous: PreviousImports) -> None:
         """Start without sources."""

@@ -35,7 +35,10 @@ _VALUES = {*_PRICES, *ACTIONS, "pre_close", "rate", "size", "volume", "bid_size"
 
 
 def market_batch(picked: Picked, batch: Batch) -> Batch:
-    """Fill the batch with these columns. Unreadable values become null. Raises ArchiveError."""
+    """Convert the columns of a file's bars, ticks or funding rates to the archive's types, and put them into the batch.
+
+    Unreadable values become null. Raises ArchiveError.
+    """
     picked = of_symbol(picked, batch)
     batch.time_cells = pa.table({name: picked[name] for name in (ROW, "ts", CLOCK, "observed_at") if name in picked})
     if "is_snapshot" in picked:

@@ -153,7 +153,7 @@ class PreviousImports:
 
 
 def unmodeled_reports(store: Store) -> Iterator[Report]:
-    """Yield the reports of an archive that a replay must know. Raises ArchiveError."""
+    """Yield the import reports that a backtest needs for its warnings about the data. Raises ArchiveError."""
     for listed in store.list(f"{UNMODELED}/"):
         try:
             yield msgspec.json.decode(store.get(listed.key) or b"", type=Report)

@@ -67,7 +67,7 @@ class Outliers(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, kw_only=True):
-    """Result for one kind of row from one source."""
+    """The report on importing one kind of data from one source: rows read, rows dropped, gaps and outliers."""
 
     source: str
     path: str = ""

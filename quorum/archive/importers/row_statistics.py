@@ -58,7 +58,7 @@ def measure(batch: Batch) -> None:
 
 
 def shown_times(kind: str, table: pa.Table) -> Ints:
-    """Return the times by which a report names rows. A daily bar goes by its date, not by the midnight that ends it."""
+    """Return the times to show for rows in an import report. A daily bar is shown by its date, and not by its end."""
     is_dated = kind == "bars" and table["interval_ns"][0].as_py() == NS_PER_DAY
     times: Ints = table["number" if is_dated else "observed_at"].to_numpy()
     return times
@@ -85,9 +85,10 @@ def _measure_instruments(batch: Batch) -> None:
 
 
 def kept_below_zero(batch: Batch) -> Mask:
-    """Return the rows whose prices below zero are taken for real, and note the others, which are about to be dropped.
+    """Return a mask of the rows whose negative prices are accepted as real, and report the others, which will be
+    dropped.
 
-    A single such row is more likely to mark a missing price, unless it is a bar with a range whose low is no marker.
+    A lone negative price more likely marks a missing value, unless it is the plausible low of a bar with a range.
     """
     name, kept = (
         {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind),

@@ -85,7 +85,10 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class MissingOptionError(ArchiveError):
-    """Something that a file does not tell and an option must. A terminal asks for it."""
+    """An import needs an option for something that the file does not reveal.
+
+    In a terminal, the user is asked for it.
+    """
 
     def __init__(self, problem: str, field: str, examples: str) -> None:
         """`field` is that of `Settings`, and `examples` are possible values."""

@@ -25,7 +25,10 @@ SYMBOL = "{symbol}"
 
 
 def of_symbol(picked: Picked, batch: Batch) -> Picked:
-    """Return the rows of the wanted symbols. Raises ArchiveError if they would mix."""
+    """Keep only the rows of the symbols to import.
+
+    Raises ArchiveError if several symbols would merge into one instrument.
+    """
     settings, is_text = batch.settings, batch.kind in TEXT_KINDS
     name = "key" if is_text and "symbol" not in picked else "symbol"
     if name not in picked or pa.types.is_nested(picked[name].type):

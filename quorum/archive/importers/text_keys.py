@@ -53,7 +53,7 @@ def _is_symbol(word: str) -> bool:
 
 
 def with_keys(picked: Picked, batch: Batch) -> Picked:
-    """Return the columns with one row for each text and key."""
+    """Assign each imported news item or post to the symbols that it is about, with one row per item and symbol."""
     if "key" in picked or batch.settings.key:
         return one_row_per_key(picked, batch, MARKET if not batch.settings.key else None)
     columns = (picked[name].fill_null("").to_pylist() for name in ("title", "text") if name in picked)

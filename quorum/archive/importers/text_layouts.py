@@ -24,7 +24,7 @@ _ENVELOPES = "data Data result results items articles entries news feed messages
 
 
 def is_prose(values: Sequence[str]) -> bool:
-    """Return whether a sample of a column has sentences that differ, unlike a name or a date that is written out."""
+    """Return whether a column seems to hold free text, such as headlines, and not names or spelled-out dates."""
     sentences = {
         value
         for value in values
@@ -65,7 +65,7 @@ def has_stray_quotes(data: bytes, separator: str, width: int) -> bool:
 
 
 def names_texts(start: bytes) -> bool:
-    """Return whether the start of some JSON has a field that is named like a text."""
+    """Return whether the start of a JSON file has a field whose name suggests news or posts."""
     return any(
         plain(name.decode(errors="replace")) in CONTENT for name in set(re.findall(rb'"([^"]{2,30})" ?:', start))
     )

@@ -23,7 +23,7 @@ AUTHOR_AND_CONTENT = {"tweets": ("author", "text"), "news": ("source", "title")}
 
 
 def text_batch(picked: Picked, batch: Batch, first_key: FirstKey | None = None) -> Batch:
-    """Fill the batch with these columns. Raises ArchiveError if the texts' subject or author is unknown.
+    """Put imported news or posts into the batch. Raises ArchiveError if their subject or author is unknown.
 
     `first_key` remembers, across the tables of one file, the first key of each id.
     """

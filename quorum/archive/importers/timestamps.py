@@ -50,7 +50,9 @@ _SESSIONS = {
 
 
 class Subject(NamedTuple):
-    """What the rows are about."""
+    """The instrument of each imported row, and whether these are currencies or coins, which have no
+    trading sessions.
+    """
 
     places: Ints
     """Index of each row's instrument."""
@@ -79,7 +81,10 @@ def with_times(picked: Picked, batch: Batch) -> Picked:
 
 
 def event_times(picked: Picked, batch: Batch, subject: Subject | None = None, closed: object = None) -> Picked:
-    """Return `occurred_at` and `observed_at`, one derived from the other if need be. Bars occur when `closed`."""
+    """Return when each imported row occurred and when it was observed. If the file has only one, the other is derived.
+
+    For bars, `closed` gives the time of occurrence.
+    """
     settings, batch.received, batch.timed = batch.settings, "observed_at" in picked, "ts" in picked
     occurred = _utc(picked["ts" if batch.timed else "observed_at"], batch, subject) if closed is None else closed
     if not batch.timed:

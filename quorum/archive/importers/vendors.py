@@ -1,4 +1,4 @@
-"""What the values in a file cannot tell, but the program that wrote it does: its time zone, its order of dates..."""
+"""The conventions of known data vendors that their files do not state, such as the time zone and the order of dates."""
 
 from __future__ import annotations
 

@@ -77,7 +77,10 @@ def _by_symbol(shared: pa.Table, columns: Mapping[str, dict[str, pa.ChunkedArray
 
 
 def symbol_columns(table: pa.Table, time: str) -> list[str]:
-    """Return the columns besides the time if they all may be named after symbols, as `C` and `LOW` are among others."""
+    """Return a table's columns other than the time, if they all look like tickers.
+
+    Among tickers, `C` and `LOW` count too.
+    """
     names = [name for name in table.column_names if name not in (ROW, time) and not _ROW_NUMBERS.fullmatch(name)]
     known = [name for name in names if plain(name) in _FIELDS]
     has_prices = any(plain(name) in SYNONYMS["bars"][price] for name in known for price in OHLC)

@@ -72,7 +72,7 @@ _NAMED_ZONE = re.compile(rf"\b(?:America|Asia|Europe|Australia|Africa|US)/\w+|(?
 
 
 class Written(NamedTuple):
-    """What a cell says about a time."""
+    """The parts of a date and time that were parsed from one cell of text."""
 
     date: tuple[str, ...] = ()
     """Year, month and day if the first has four digits; otherwise their order is unknown. Empty if unreadable."""

@@ -42,7 +42,7 @@ Source = tuple[str, pa.Table]
 
 
 class SeriesFound(msgspec.Struct, kw_only=True):
-    """Findings in a series."""
+    """The problems, such as gaps and duplicates, that a check of an archive has found in one series of data."""
 
     key: str
     kind: str
@@ -82,7 +82,7 @@ class Together(msgspec.Struct, kw_only=True):
 
 
 class FileFound(msgspec.Struct):
-    """A file that is not as a writer leaves it."""
+    """An archive file in which a check has found a defect, so Quorum cannot have written it that way."""
 
     file: str
     fault: str
@@ -106,7 +106,7 @@ class Overlap(msgspec.Struct, kw_only=True):
 
 @dataclass
 class Found:
-    """Findings of a check."""
+    """All problems that a check of an archive's data has found."""
 
     series: list[SeriesFound] = field(default_factory=list)
     together: list[Together] = field(default_factory=list)

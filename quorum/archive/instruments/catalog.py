@@ -36,7 +36,7 @@ def read_catalog(store: Store) -> Catalog:
 
 
 def damaged(archive: str) -> ArchiveError:
-    """Return the error for a catalog that Quorum cannot have written."""
+    """Return the error to raise when an archive's catalog of instruments is corrupt."""
     return ArchiveError(f"{archive}/{KEY}: is damaged; remove it, and import the prices again")
 
 

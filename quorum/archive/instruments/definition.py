@@ -37,7 +37,7 @@ _DESCRIPTIVE = ("exchange", "time_zone", "prices")
 
 
 class Fact(msgspec.Struct, frozen=True, array_like=True):
-    """One property of an instrument."""
+    """One property of an instrument, such as its currency, with its origin: stated by the user, read or assumed."""
 
     value: str
     """As `quorum import --define` takes it."""
@@ -54,17 +54,20 @@ Facts: TypeAlias = dict[str, Fact]
 
 
 def read(reason: str, **values: str) -> Facts:
-    """Return facts that a source tells. Empty values are left out."""
+    """Wrap values as instrument facts that were read from the data source. Empty values are left out."""
     return {name: Fact(value, "source", reason) for name, value in values.items() if value}
 
 
 def assumed(reason: str, **values: str) -> Facts:
-    """Return facts that are likely. Empty values are left out."""
+    """Wrap values as instrument facts that are only assumed. Empty values are left out."""
     return {name: Fact(value, "assumed", reason) for name, value in values.items() if value}
 
 
 def strongest(*candidates: Mapping[str, Fact]) -> Facts:
-    """Return each fact from the candidate in which it has the strongest origin. Among equals, the first counts."""
+    """Merge sets of facts about an instrument, taking each fact from its most reliable origin.
+
+    In a tie, the first wins.
+    """
     rank, best = get_args(Origin).index, dict[str, Fact]()
     for facts in candidates:
         for name, fact in facts.items():

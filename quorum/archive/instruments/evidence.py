@@ -18,7 +18,7 @@ _FUNDED = read("it has funding rates", kind="perpetual")
 
 
 class Clues(NamedTuple):
-    """What a source tells about one instrument; see `resolve`."""
+    """What a data source reveals about an instrument, such as its exchange or currency. `resolve` infers the rest."""
 
     facts: Facts
     symbol: str = ""
@@ -26,7 +26,9 @@ class Clues(NamedTuple):
 
 
 class Evidence:
-    """The clues and the data of all sources of one command."""
+    """Collects what all files of one import reveal about their instruments, to define those in the
+    archive's catalog.
+    """
 
     def __init__(self, define: Mapping[str, str]) -> None:
         """`define` applies to every instrument. An empty value withdraws an earlier statement. Raises ArchiveError."""

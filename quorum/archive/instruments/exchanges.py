@@ -158,7 +158,7 @@ _B_SHARES = {"900": "USD", "200": "HKD"}
 
 
 def stock_rules(exchange: Exchange, ticker: str) -> dict[str, str]:
-    """Return the values of the facts that follow from where a stock is listed."""
+    """Return the trading rules that follow from the exchange at which a stock is listed."""
     if exchange.code not in CHINESE:
         return {"price_limits_pct": exchange.price_limits_pct} if exchange.price_limits_pct else {}
     if currency := _B_SHARES.get(ticker[:3]):

@@ -22,13 +22,15 @@ _CHINESE_INDEX = re.compile(r"000\d{3} XSHG|399\d{3} XSHE")
 
 
 def of_instrument(key: str, told: Facts) -> Facts:
-    """Return `told` with what an id such as `7203.T@file` or `BTC/USDT:USDT@binance` tells."""
+    """Add to the facts in `told` those implied by an instrument's id, such as `7203.T@file` or
+    `BTC/USDT:USDT@binance`.
+    """
     venue = venue_of(key)
     return strongest(of_symbol(key.partition("@")[0]), told, of_exchange(venue, f"the venue @{venue}"))
 
 
 def of_symbol(symbol: str) -> Facts:
-    """Return what a symbol tells."""
+    """Infer facts about an instrument, such as its kind or exchange, from the notation of its symbol."""
     (ticker, listed), reason = listing(symbol), f"the name {symbol}"
     quote = currency_of(symbol) if "/" in symbol or not listed else ""
     facts = listed | read(reason, currency=quote)
@@ -57,7 +59,7 @@ def _exchange_of_index(name: str) -> str:
 
 
 def listing(symbol: str) -> tuple[str, Facts]:
-    """Split `VOD.L`, `LSE:VOD` or `sh600519` into the ticker and what the rest tells."""
+    """Split a symbol such as `VOD.L`, `LSE:VOD` or `sh600519` into its ticker and the facts about its exchange."""
     name = base_of(symbol).upper()
     if root_of(name):
         return name, {}
@@ -76,7 +78,7 @@ def listing(symbol: str) -> tuple[str, Facts]:
 
 
 def of_exchange(name: str, reason: str) -> Facts:
-    """Return what the name of an exchange tells, or nothing if it is unknown."""
+    """Return the facts about an instrument that follow from its exchange's name; none if the exchange is unknown."""
     if name.upper() in CRYPTO_EXCHANGES:
         return read(reason, exchange=name.lower())
     if exchange := BY_NAME.get(name.upper()):

@@ -92,7 +92,7 @@ class Sample:
 
 
 def excerpt(kind: str, table: pa.Table) -> pa.Table:
-    """Return what `samples` needs of some market rows. Minutes and ticks of one instrument are thinned out."""
+    """Reduce market data to the sample from which an instrument's definition is inferred. Dense data is thinned out."""
     is_dense = len(table) > DENSE_ROWS and (kind != "bars" or pc.max(table["interval_ns"]).as_py() <= NS_PER_MIN)
     if is_dense and len(table["key"].unique()) == 1:
         step = THINNING if kind == "bars" else len(table) // DENSE_ROWS
@@ -106,7 +106,7 @@ def excerpt(kind: str, table: pa.Table) -> pa.Table:
 
 
 def samples(excerpts: Sequence[pa.Table]) -> dict[str, Sample]:
-    """Return the sample of each instrument in the excerpts."""
+    """Group excerpts of market data into one sample per instrument, from which its hours and tick size are inferred."""
     parts: dict[str, list[pa.Table]] = {}
     for table in excerpts:
         for key, rows in by_value(table, "key"):

@@ -66,7 +66,8 @@ def fits(calendar: str, sample: Sample) -> bool:
 
 
 def extra_days(calendar: str, sample: Sample) -> tuple[str, ...] | None:
-    """Return the dates that a calendar lacks, or None if it does not suit the prices even with them.
+    """Return the dates with prices that a calendar lists as closed, or None if the calendar does not fit the data at
+    all.
 
     Lists of holidays have errors, and exchanges hold special sessions. A daily bar proves that the market was open.
     """
@@ -98,7 +99,9 @@ def with_same_holidays(sample: Sample, exchanges: Iterable[str]) -> str:
 
 
 def best_fitting(sample: Sample, exchanges: Iterable[str]) -> list[str]:
-    """Return the exchanges in whose sessions the prices lie, and of those the ones with the fewest other days."""
+    """Return the exchanges whose sessions contain the sample's prices and that have the fewest trading days without
+    data.
+    """
     fitting = (each for each in filter(calendar_at, exchanges) if fits(calendar_at(each), sample))
     differing = {each: _differing_days(each, sample.days) for each in fitting}
     return [each for each in differing if differing[each] == min(differing.values()) or sample.interval_ns > NS_PER_DAY]

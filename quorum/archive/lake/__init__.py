@@ -1,1 +1,1 @@
-"""The lake: every topic in segments of Parquet files, linked by a chain of manifests, and exactly reproducible."""
+"""The lake: a permanent, exact copy of every Kafka topic in Parquet files, verified by a hash chain of manifests."""

@@ -1,4 +1,4 @@
-"""Elements of a chain of manifests: segments, merges, plans, and the head, which points to the end of the chain."""
+"""The records that make up the lake's hash chain: manifests of segments, merges, plans, and the pointer to its end."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ S = TypeVar("S", bound=msgspec.Struct)
 
 
 class File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A data file."""
+    """The name, SHA-256, size and number of rows of one Parquet file in the lake."""
 
     name: str
     """Key in the store."""
@@ -24,7 +24,7 @@ class File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A segment: the records [first, next) of a partition, and the files that contain them."""
+    """Describes one archived segment of a Kafka partition: its offsets [first, next), and the files that hold them."""
 
     v: int = 1
     topic: str
@@ -57,7 +57,10 @@ class Compaction(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
 
 class Merge(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A merge in progress."""
+    """The plan for merging small lake files into one.
+
+    It is saved first, so that an interrupted merge can be finished.
+    """
 
     into: str
     replaced: tuple[File, ...]
@@ -69,7 +72,9 @@ class Merge(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """End of the segment in progress."""
+    """The Kafka offset at which the segment being archived will end, saved so that a restart writes the
+    same segment.
+    """
 
     next: int
 
@@ -88,12 +93,12 @@ def digest_of(data: bytes) -> str:
 
 
 def file_of(name: str, data: bytes, rows: int) -> File:
-    """Return the description of a data file."""
+    """Return the name, SHA-256, size and number of rows of a data file, for its manifest."""
     return File(name, digest_of(data), len(data), rows)
 
 
 def read_link(store: Store, key: str, data: bytes, kind: type[S]) -> S:
-    """Decode an element of a chain. Raises StoreError if it is invalid."""
+    """Decode a manifest or another record of the lake's hash chain from JSON. Raises StoreError if it is invalid."""
     try:
         return msgspec.json.decode(data, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError) as error:

@@ -44,7 +44,7 @@ class Link:
 
 @dataclass
 class Partition:
-    """Content of a partition's chain, in order."""
+    """What the lake has archived of one Kafka partition: its manifests in order, and the files that they name."""
 
     topic: str
     partition: int
@@ -97,7 +97,7 @@ def partitions_of(store: Store, topics: Iterable[str] = ()) -> list[tuple[str, i
 
 
 def read_partition(store: Store, topic: str, partition: int) -> Partition:
-    """Read a partition's chain. Raises StoreError if it has any fault."""
+    """Read the manifests of one archived Kafka partition. Raises StoreError if their hash chain has any fault."""
     faults: list[Fault] = []
     found = read_settled(store, topic, partition, faults)
     if faults:
@@ -106,10 +106,9 @@ def read_partition(store: Store, topic: str, partition: int) -> Partition:
 
 
 def read_settled(store: Store, topic: str, partition: int, faults: list[Fault]) -> Partition:
-    """Read a chain and add its faults to `faults`.
+    """Read an archived partition's manifests, and append any inconsistencies to `faults`.
 
-    A chain with faults is read again, because a segment may have been committed in the meantime. A reading during which
-    a plan was carried out is ignored.
+    An archiver or a merge may be writing at the same time, so a reading that is inconsistent or outdated is repeated.
     """
     readings = 0
     while readings < READINGS:

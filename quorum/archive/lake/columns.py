@@ -41,20 +41,20 @@ class Rebuilt(NamedTuple):
 
 
 def of_events(events: Iterable[Event]) -> Rebuilt:
-    """Return the records of any events."""
+    """Encode events as the keys, headers and values of Kafka records."""
     found = list(events)
     columns = map(key_of, found), map(packed, map(headers_of, found)), map(encode, found)
     return Rebuilt._make(pa.array(column, pa.binary()) for column in columns)
 
 
 def of_trades(table: pa.Table) -> Rebuilt:
-    """Return the records of rows of trades."""
+    """Rebuild the keys, headers and values of Kafka records from archived rows of trades."""
     side = _each(table["side"].combine_chunks(), _SIDE_TEXTS.__getitem__)
     return _of_ticks(table, b"TradeTicked", b"/trade/", [*_decimals(table, "price", "size"), side])
 
 
 def of_quotes(table: pa.Table) -> Rebuilt:
-    """Return the records of rows of quotes."""
+    """Rebuild the keys, headers and values of Kafka records from archived rows of quotes."""
     fields = _decimals(table, "bid", "ask", "bid_size", "ask_size")
     if DEPTH.name in table.column_names:
         texts = (b',"depth":' + encode(each) if each else b"" for each in table[DEPTH.name].to_pylist())
@@ -103,7 +103,7 @@ def _each(column: pa.Array, text: Callable[[Any], bytes]) -> pa.Array:
 
 
 class EventColumns(NamedTuple):
-    """Events in columns."""
+    """Events converted to table columns, with a flag for each that says whether it can be restored exactly."""
 
     columns: Mapping[str, Sequence[Any]]
     exact: Sequence[bool]
@@ -122,7 +122,7 @@ class Form(NamedTuple):
 
 
 def form_of(kind: str) -> Form | None:
-    """Return the form of a kind with its own columns, or None if its events are stored whole."""
+    """Return how a kind of event is converted to Parquet columns and back, or None if it is stored as encoded JSON."""
     return _FORMS.get(kind)
 
 
@@ -132,7 +132,7 @@ def kind_of(event: type[Event], topic: str) -> str:
 
 
 def envelope(events: Sequence[Event]) -> dict[str, Sequence[Any]]:
-    """Return the columns that are stored besides the bytes of whole events."""
+    """Return the id, key and times of events as columns, which are stored beside their encoded JSON."""
     return _fields(events, "id key occurred_at observed_at")
 
 
@@ -195,7 +195,7 @@ def _of_flat(kind: str, event: type[Event], table: pa.Table) -> Rebuilt:
 
 
 def of_whole_events(table: pa.Table) -> Rebuilt:
-    """Return the records of events that are stored as their bytes."""
+    """Rebuild Kafka records from archived rows that hold each event as encoded JSON."""
     return of_events(map(decode, table["event"].to_pylist()))._replace(value=table["event"])
 
 

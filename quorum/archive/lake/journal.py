@@ -48,7 +48,7 @@ class _Entry(NamedTuple):
 
 
 def files(partition: int, first: int, records: Sequence[KafkaRecord]) -> Iterator[DataFile]:
-    """Yield the files of a segment of the journal."""
+    """Convert a range of Kafka records from the topic `journal` to the lake's files, with a folder for each book."""
     if not records:
         return
     books: dict[str, list[_Entry]] = {}
@@ -69,7 +69,7 @@ def files(partition: int, first: int, records: Sequence[KafkaRecord]) -> Iterato
 
 
 def records(tables: Mapping[str, pa.Table]) -> pa.Table:
-    """Return the `raw_table` of the records in the files of segments, whose rows are given by kind."""
+    """Rebuild the Kafka records of the topic `journal` from the tables of their lake files, which are given by kind."""
     found = tables[RECORDS].sort_by("offset")
     values = found["value"]
     if TOPIC in tables:

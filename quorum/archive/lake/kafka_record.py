@@ -37,12 +37,12 @@ class KafkaRecord(msgspec.Struct, frozen=True, gc=False):
 
 
 def packed(headers: Sequence[tuple[str, str | bytes | None]] | None) -> bytes:
-    """Return headers as bytes; no headers give no bytes."""
+    """Encode a Kafka record's headers as bytes. Without headers, the result is empty."""
     return _pack(headers) if headers else b""
 
 
 def all_packed(headers: Iterable[object]) -> list[bytes]:
-    """Return `packed` of each record's headers, without a Python call for each. Only None and [] pack to one byte."""
+    """Encode the headers of many Kafka records as `packed` does, but without a Python call for each."""
     found = list(map(_pack, headers))
     return [b"" if len(each) == 1 else each for each in found] if 1 in map(len, found) else found
 

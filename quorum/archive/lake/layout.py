@@ -86,12 +86,12 @@ def read_file(store: Store, name: str, data: bytes | None, columns: Sequence[str
 
 
 def foreign(store: Store, name: str, error: Exception) -> StoreError:
-    """Return the error for a file that the lake cannot have written."""
+    """Return the error to raise for a file in the lake that does not have the lake's format."""
     return StoreError(f"{store.where}/{name}: is not a lake file: {' '.join(str(error).split())}")
 
 
 class DataFile(NamedTuple):
-    """A file of a segment."""
+    """One Parquet file to be written for a range of archived Kafka records."""
 
     name: str
     """Key in the store."""
@@ -190,14 +190,14 @@ def _binary(sizes: npt.NDArray[np.int64], parts: list[bytes]) -> pa.Array:
 
 
 def raw_table(partition: int, records: Sequence[KafkaRecord]) -> pa.Table:
-    """Return a table of uninterpreted records."""
+    """Return Kafka records as an Arrow table, with their keys, headers and values as undecoded bytes."""
     columns = RawColumns()
     columns.extend(Fields.of(records))
     return columns.table(partition)
 
 
 def raw_records(table: pa.Table) -> list[KafkaRecord]:
-    """Return the records of a `raw_table`."""
+    """Convert an Arrow table from `raw_table` back to Kafka records."""
     names = ("offset", "timestamp_ms", "timestamp_type", "record_key", "headers", "value")
     return list(map(KafkaRecord, *(values_of(table[name]) for name in names)))
 

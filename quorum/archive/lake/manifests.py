@@ -23,7 +23,7 @@ _RIVAL = "another archiver writes to this lake; stop one of them"
 
 
 class Chain:
-    """The segments of one partition, to which one at a time is added."""
+    """Appends archived segments of one Kafka partition to its hash chain of manifests, one at a time."""
 
     def __init__(self, store: Store, topic: str, partition: int) -> None:
         """Reads nothing yet."""

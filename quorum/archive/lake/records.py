@@ -122,9 +122,10 @@ def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
 
 
 def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> pa.Table:
-    """Return the `raw_table` of consecutive segments, in the order of the offsets.
+    """Read the Kafka records of consecutive archived segments as a `raw_table`, sorted by offset.
 
-    `moved` has, for each merged file, the file with its rows now. Raises StoreError if a file is missing or damaged.
+    `moved` maps each file that was merged away to the file that replaced it. Raises StoreError if a file is missing or
+    damaged.
     """
     names = list(dict.fromkeys(moved.get(file.name, file.name) for each in manifests for file in each.files))
     if not names:

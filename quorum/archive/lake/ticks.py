@@ -42,7 +42,10 @@ _SHAPES: tuple[tuple[str, dict[str, str]], ...] = ("quotes", {}), ("trades", {"s
 
 
 def regular_ticks(records: pa.Table) -> tuple[dict[str, pa.Table], pa.Table]:
-    """Return the regular ticks in a `raw_table` as tables by kind, and the other records."""
+    """Parse the Kafka records that are ticks in canonical JSON in bulk.
+
+    Return their tables by kind, and all other records.
+    """
     tables: dict[str, list[pa.Table]] = {}
     for kind, fields in _SHAPES:
         example = _example(kind, fields)

@@ -31,7 +31,7 @@ _SEGMENT = re.compile(r"-(\d{4})-(\d{20})(\.c\d{8})?\.parquet$")
 
 @dataclass
 class Report:
-    """Result of a verification."""
+    """The result of verifying a lake's files against the digests in its manifests."""
 
     faults: list[Fault]
     segments: int
@@ -193,7 +193,10 @@ def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:
 
 
 def read_heads(file: Path, topics: Sequence[str]) -> dict[str, str]:
-    """Return the saved heads of these topics, or of all. Raises StoreError."""
+    """Read the newest manifests' digests that an earlier verification saved, for some topics or all.
+
+    Raises StoreError.
+    """
     try:
         found = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
     except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -202,6 +205,9 @@ def read_heads(file: Path, topics: Sequence[str]) -> dict[str, str]:
 
 
 def save_heads(path: Path, heads: dict[str, str]) -> None:
-    """Write heads for `read_heads`. Raises StoreError."""
+    """Save the digest of each partition's newest manifest, so that a later verification detects truncation.
+
+    Raises StoreError.
+    """
     with FileAccess(path, "written", StoreError):
         path.write_bytes(msgspec.json.format(msgspec.json.encode(heads, order="sorted"), indent=2) + b"\n")

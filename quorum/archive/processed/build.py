@@ -33,7 +33,7 @@ _TEXT_FIELDS = {"tweets": ("author", "text"), "news": ("source", "title", "text"
 
 
 class Report(NamedTuple):
-    """Result of a build."""
+    """What a build of the lake's derived bars and sentiment has written."""
 
     files: int
     rows: Counter[str]

@@ -57,7 +57,7 @@ Row = dict[str, Any]
 
 
 def text_row(event: TweetPosted | NewsPublished) -> Row:
-    """Return the values of a text that the rule reads."""
+    """Extract from a news item or a tweet the fields that the hourly measurement of sentiment needs."""
     row = {"id": event.id, "key": event.key, "observed_at": event.observed_at}
     if isinstance(event, TweetPosted):
         return row | {"topic": "tweets", "source": event.author, "text": event.text}

@@ -15,7 +15,10 @@ from quorum.schemas.book.book import Book
 
 
 class CoarseBarFilter:
-    """Filters the batches of one pass over an archive. They must come in order."""
+    """Drops bars that are longer than the book's wherever finer data covers the same time.
+
+    Batches must come in order.
+    """
 
     def __init__(self, book: Book) -> None:
         self._bar_ns = book.features.bar_s * NS_PER_S

@@ -51,7 +51,7 @@ class Name(NamedTuple):
 
 
 class Gap(NamedTuple):
-    """The last price before an action, and the first row after it. Prices are 0 where there is none."""
+    """The prices just before and just after a corporate action. A missing price is 0."""
 
     before: float = 0.0
     open: float = 0.0
@@ -377,7 +377,9 @@ class Actions:
 
 
 def confirmed(actions: Iterable[ActionTaken], now: int) -> list[ActionTaken]:
-    """Return the actions before `now` without the delistings that were assumed lately: it may be a long holiday."""
+    """Filter out the delistings that were only inferred from a recent lack of prices, which may just be
+    a long holiday.
+    """
     return [each for each in actions if _source_of(each) != "assumed" or now - each.occurred_at >= SILENCE_NS]
 
 

@@ -152,7 +152,7 @@ def keys(file: SourceFile) -> set[str]:
 
 
 def can_skip(file: SourceFile, row_filter: RowFilter, known: pq.FileMetaData | None = None) -> bool:
-    """Return whether the statistics of a Parquet file rule out `row_filter`. Small files never are.
+    """Return whether a Parquet file's statistics prove that no row matches `row_filter`. Small files are never skipped.
 
     `known` is the file's metadata, if it was read already.
     """
@@ -162,7 +162,7 @@ def can_skip(file: SourceFile, row_filter: RowFilter, known: pq.FileMetaData | N
 
 
 def tables(file: SourceFile) -> Iterator[pa.Table]:
-    """Return all rows as `parts` does, without their positions."""
+    """Read an archive file as Arrow tables, like `parts` but without the position of each table in the file."""
     return (part.table for part in parts(file))
 
 

@@ -121,7 +121,7 @@ def journal_files(root: Place | Root, book: str, start_ns: int, end_ns: int) -> 
 
 
 def root_of(root: Place | Root) -> Root:
-    """Return a root unchanged, or a new one for a place."""
+    """Wrap an archive's path or URL in a `Root`, unless it is one already."""
     return root if isinstance(root, Root) else Root(root)
 
 

@@ -99,13 +99,19 @@ def in_order(rows: Rows) -> Rows:
 
 
 def series(rows: Rows) -> Ints:
-    """Return the series of each row. Rows with the same series and number have the same id."""
+    """Return a code for each row's stream: its instrument, kind and bar length.
+
+    Code and number together identify an event.
+    """
     interval_ns = np.where(rows.kind == BAR, rows.values[:, 5], 0.0).astype(np.int64)
     return series_code(rows.kind, rows.instrument, interval_ns)
 
 
 def series_code(kind: IntOrInts, instrument: IntOrInts, interval_ns: IntOrInts) -> IntOrInts:
-    """Return the code of a series, or of each of many. `interval_ns` is the length of a bar, and 0 for other kinds."""
+    """Encode an instrument, a kind of market data and a bar length as one integer, or many as an array.
+
+    `interval_ns` is 0 for trades and quotes.
+    """
     return (interval_ns // NS_PER_S * MAX_INSTRUMENTS + instrument) * 4 + kind
 
 

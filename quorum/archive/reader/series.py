@@ -22,7 +22,10 @@ SERIES = ("series", "funding")
 
 
 def may_read_series(book: Book) -> bool:
-    """Return whether a book may need any, without running its code. A model can import its features from elsewhere."""
+    """Return whether a book might read external series, judged without running its code.
+
+    A trained model always might, because it can import its features from another file.
+    """
     names_one = any(slot.is_expression and "series" in slot.name for slot in book.slots)
     if book.has_tools or names_one or book.shows("fundamentals"):
         return True

@@ -19,7 +19,10 @@ from quorum.schemas.book.book import Book
 
 
 class SessionCloses:
-    """Moves the bars of a book's instruments that have a calendar. A bar keeps its id, its date and its delay."""
+    """Moves the closing time of archived bars to the end of their trading session.
+
+    Their id, date and delay are kept.
+    """
 
     def __init__(self, book: Book) -> None:
         found = calendars(book)

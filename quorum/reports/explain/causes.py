@@ -59,14 +59,14 @@ _Verdict = verdicts.VerdictGiven | verdicts.VerdictFailed
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
-    """An event, and a sentence that describes it. Both may contain outside text."""
+    """An event with a sentence that describes it. Both may quote untrusted text, such as news."""
 
     event: Event
     sentence: str
 
 
 class Step(Entry, frozen=True, kw_only=True):
-    """A link in a chain."""
+    """One event in a chain of causes or effects, with its distance from the event that is being explained."""
 
     depth: int
     """Distance from the event in question. A step belongs to the nearest step above it with a smaller depth."""
@@ -95,7 +95,7 @@ class Chain(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def entry_of(timeline: Timeline, event: Event) -> Entry:
-    """Return an event with its sentence."""
+    """Pair an event with a plain sentence that describes it."""
     sentence = ("Refused: " if timeline.is_refused(event) else "") + describe(event)
     withheld = _WITHHELD.get(type(event))
     return Entry(event=msgspec.structs.replace(event, **withheld) if withheld else event, sentence=sentence)

@@ -77,7 +77,7 @@ def setting_of(limit: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """Join the lines of a text, so that outside text cannot pass for a line of an answer."""
+    """Put a text on one line, so that quoted news cannot forge an extra line of Quorum's output."""
     return " ".join(text.split())
 
 

@@ -33,7 +33,7 @@ class Span(NamedTuple):
 
 
 class Finder(Protocol):
-    """A place that contains events."""
+    """The interface for searching stored events, in a run's log, a cassette of model calls or a lake."""
 
     @property
     def where(self) -> str:
@@ -49,17 +49,17 @@ class Finder(Protocol):
 
 
 def mark_of(id: str) -> bytes:
-    """Return the mark that is in every line that names this id."""
+    """Return the byte pattern to search a log for, to find every event that mentions this id."""
     return msgspec.json.encode(id)[1:-1]
 
 
 def id_prefix_mark(id: str) -> bytes:
-    """Return the mark of events whose own id begins with `id`."""
+    """Return the byte pattern to search a log for, to find the events whose own id begins with `id`."""
     return b'"id":"' + mark_of(id)
 
 
 class RunFinder:
-    """The log of a run."""
+    """Searches the log of a run for events."""
 
     def __init__(self, root: Path) -> None:
         self.where = str(root)
@@ -71,7 +71,7 @@ class RunFinder:
 
 
 class CassetteFinder:
-    """A cassette: recorded verdicts and the model calls behind them."""
+    """Searches a cassette (a folder of recorded model calls and answers) for events."""
 
     def __init__(self, root: Path) -> None:
         """Read the whole cassette. Raises ArchiveError if there is none, or if it is damaged."""
@@ -87,7 +87,7 @@ class CassetteFinder:
 
 
 class LakeFinder:
-    """A lake, or any archive with a folder per topic. It finds no texts; those are read through the archive."""
+    """Searches a lake or an archive for events, except news and tweets, which the archive's reader provides."""
 
     def __init__(self, where: str) -> None:
         from quorum.connectors.store.opening import open_store  # noqa: PLC0415 - a bucket's client is slow to load

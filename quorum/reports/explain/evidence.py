@@ -99,7 +99,7 @@ def _stated(run: RunDir, cause: str) -> TargetsStated | None:
 
 
 class Trail(NamedTuple):
-    """The whole events behind some orders."""
+    """The logged events that led to some orders: questions, answers, signals, proposals and approvals."""
 
     orders: list[OrderRequested]
     approvals: Collection[TradeApproved]
@@ -126,7 +126,7 @@ class Trail(NamedTuple):
 
 
 class Reason(msgspec.Struct, frozen=True, gc=False):
-    """The decisions behind one order. From the first link that is missing from the log, all are None."""
+    """The chain of decisions behind one order. If a step is missing from the log, it and all earlier steps are None."""
 
     order_id: str
     order: OrderRequested | None = None

@@ -96,7 +96,7 @@ def _target_lines(stated: TargetsStated, instrument: str) -> list[str]:
 
 
 def why_not_lines(found: WhyNot) -> Iterator[str]:
-    """Yield the obstacles at the moment, then the misses before it."""
+    """Yield the lines that explain why a book did not trade: what blocked it at that time, then earlier near misses."""
     yield f"At {moment(found.at)} UTC (journal entry {found.seq:,}):"
     for instrument, obstacles in found.instruments.items():
         yield f"  {instrument}"

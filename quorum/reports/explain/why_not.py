@@ -58,7 +58,7 @@ class Obstacle(msgspec.Struct, frozen=True):
 
 
 class WhyNot(msgspec.Struct, frozen=True, kw_only=True):
-    """The obstacles after journal entry `seq`, by instrument, and the misses between `since` and then."""
+    """Why a book did not trade: what blocked each instrument after input `seq`, and the near misses since `since`."""
 
     seq: int
     at: int
@@ -368,7 +368,7 @@ _RECENT_TRIPS = 500
 
 
 class Shortfall(msgspec.Struct, frozen=True):
-    """One condition that was not met. `limit` is the path of a setting if there is one."""
+    """A condition that a missed trade did not meet. `limit` is the path of the setting behind it, if there is one."""
 
     needed: str
     limit: str = ""
@@ -379,7 +379,10 @@ class Shortfall(msgspec.Struct, frozen=True):
 
 
 class Miss(msgspec.Struct, frozen=True):
-    """A trade that was not made. Meeting its shortfalls is necessary; a later stage may still have refused it."""
+    """A trade that was not made, with the conditions that it failed.
+
+    Had it met them, a later check might still have failed.
+    """
 
     instrument: str
     event: str
@@ -395,7 +398,10 @@ class Miss(msgspec.Struct, frozen=True):
 
 
 def misses(timeline: Timeline, first: int, last: int, *, each: bool = False) -> list[Miss]:
-    """Return the misses between two journal entries, both included: the nearest of each kind, or `each` one."""
+    """Return the refused entries and failed votes between two journal entries, both included.
+
+    Of several with the same reason, only the one closest to passing is returned, unless `each` is set.
+    """
     kinds: dict[object, list[tuple[float, int, Event, list[Shortfall]]]] = {}
     for event, lacks in _shortfalls(timeline, first, last):
         if lacks:

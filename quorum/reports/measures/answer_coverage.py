@@ -42,12 +42,14 @@ class Coverage(msgspec.Struct, kw_only=True):
 
 
 def in_words(reason: str, detail: str = "") -> str:
-    """Describe a failure."""
+    """Format the reason and the detail of a failed model call as readable text."""
     return f"{reason.replace('_', ' ')}{f': {detail}' if detail else ''}"
 
 
 def lack_of(book: Book, request: VerdictRequested) -> str:
-    """Return "inputs" if a model gets none of its inputs, "news" if none of the news that the book follows, or ""."""
+    """Return what a model's prompt lacks: "inputs" if it has no data at all, "news" if expected news is
+    missing, or "".
+    """
     model = book.models[request.model]
     if model.takes_steps:  # it may look them up
         return ""
@@ -64,7 +66,7 @@ def _is_input(part: PromptPart) -> bool:
 
 
 def lacks_in_words(book: Book, model: str, lacking: Mapping[str, int], questions: int) -> Iterator[str]:
-    """Yield a sentence for each result of `lack_of`, given its count among a model's questions."""
+    """Yield warnings on how many of a model's prompts had no data or no news."""
     if count := lacking.get("inputs"):
         yield (
             f"{count:,} of {questions:,} questions to {model!r} show no {' or '.join(book.models[model].inputs)}, so it"

@@ -254,7 +254,10 @@ def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
 
 
 def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a warning if the book's averages were not warm at a start that was chosen. A rule's file has its own."""
+    """Yield a warning if the built-in indicators had not warmed up at the chosen start.
+
+    Strategy files are checked elsewhere.
+    """
     if isinstance(book.strategy.rule, str) and not facts.get("warm_up", {}).get("is_enough", True):
         yield (
             f"The archive has too few bars before {formats.moment(start)} UTC, so the averages were still warming up;"
@@ -282,7 +285,7 @@ def of_missed_rebalances(missed: Mapping[str, int]) -> Iterator[str]:
 
 
 def of_columns(doubted: Sequence[str]) -> dict[str, str]:
-    """Return a caveat, by its kind, for the columns of a function's answer that may have been meant otherwise."""
+    """Return warnings, by kind, about a vectorized strategy's output, such as a column name that looks misspelled."""
     if "history" in doubted:
         return of_columns([each for each in doubted if each != "history"]) | {
             "long history": "The function's answers depend on more than the 5,000 bars that a live book keeps by"
@@ -344,7 +347,7 @@ def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
 
 
 def of_held_texts(texts: TextRecord | None) -> Iterator[str]:
-    """Yield how many texts the checks held back, and why."""
+    """Yield how many news items and tweets the filters kept from the models, and why."""
     if texts and (held := sum(texts.flagged.values())):
         reasons = ", ".join(f"{count:,} {_HELD_FOR[reason]}" for reason, count in sorted(texts.flagged.items()))
         yield (
@@ -354,7 +357,9 @@ def of_held_texts(texts: TextRecord | None) -> Iterator[str]:
 
 
 def of_lake(facts: Mapping[str, object]) -> Iterator[str]:
-    """Yield whether a run is a lake's live session or a replay of its market, and which records both left out."""
+    """Yield whether a run on a lake is the recorded live session or a backtest on its data, and which records were
+    skipped.
+    """
     if facts.get("has_session"):
         yield (
             "The lake contains this book's live session, which read its inputs as they arrived and by its own clock, so"
@@ -549,7 +554,7 @@ def of_failures(
 
 
 def of_fallback(book: Book) -> dict[str, str]:
-    """Return the caveat, by its kind, of a run that does not count its votes although a fallback may decide them."""
+    """Return a warning, by kind, if a fallback model may have decided votes and the run did not count how often."""
     fallback = book.consensus.fallback
     if not fallback or not any(book.models[name].is_outside for name in book.analysts.models):
         return {}

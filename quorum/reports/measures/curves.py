@@ -46,7 +46,7 @@ class Curve(NamedTuple):
 
 
 def above_cash(returns: Floats, cash: Floats) -> Floats:
-    """Return the excess returns. A day in cash has exactly none."""
+    """Return daily returns minus the return on cash. A day spent entirely in cash gives exactly 0."""
     return np.where((cash != 0) & (abs(returns - cash) < ROUNDING), 0.0, returns - cash)
 
 
@@ -71,7 +71,7 @@ def exchange_rates(times: Ints, prices: Mapping[str, tuple[Ints, Floats]], book:
 def total_return(
     prices: Mapping[str, tuple[Ints, Floats]], actions: Mapping[str, Sequence[ActionApplied]]
 ) -> dict[str, tuple[Ints, Floats]]:
-    """Return the value of one first share of each instrument, through its corporate actions.
+    """Return each instrument's total-return price: the value over time of one share bought at the start.
 
     A dividend buys more shares without a fee, at the last price less the dividend. After a delisting, cash is left.
     """

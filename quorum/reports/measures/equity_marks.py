@@ -23,7 +23,7 @@ from quorum.storage.spool import Column
 
 
 class Marks(NamedTuple):
-    """Equity marks as columns, starting at the first price."""
+    """A run's periodic records of equity (its marks) as arrays, from the first price on."""
 
     times: Ints
     equity: Floats
@@ -95,7 +95,7 @@ def marked_equity(
     priced: Priced,
     closes: Mapping[str, float],
 ) -> tuple[Ints, Floats]:
-    """Return only the times and the equity of `Marking`. A sweep needs no more, and no temporary file."""
+    """Return only the times and values of a run's equity curve. A sweep needs no more, and saves a temporary file."""
     start = max(first_clock, priced.first)
     times, equity = [start], [float(book.cash)]
     positions: dict[str, PositionChanged] = {}

@@ -8,7 +8,10 @@ from quorum.agents.common.frame import Ints
 
 
 class ByInstrument:
-    """A stable order by instrument. Methods take columns in that order, and `carried` with one value per instrument."""
+    """Groups market rows by instrument, keeping their order in time, for vectorized calculations.
+
+    Its methods take columns in that order, and `carried`: one value per instrument from the previous batch.
+    """
 
     def __init__(self, instrument: Ints) -> None:
         self.order = instrument.astype(np.int16).argsort(kind="stable")  # 16 bits are sorted in linear time
@@ -34,7 +37,7 @@ class ByInstrument:
 
 
 def run_starts(*columns: Ints) -> Ints:
-    """Return the first row, and each that differs from the one before it in any column."""
+    """Return the indexes at which a run of equal rows begins: 0, and each row that differs from the previous one."""
     is_start = np.ones(len(columns[0]), np.bool_)
     is_start[1:] = np.any([column[1:] != column[:-1] for column in columns], axis=0)
     return np.flatnonzero(is_start)

@@ -26,7 +26,7 @@ LAST_BARS = 5
 
 
 class LateBars:
-    """Follows the frames of one run, which must come in order."""
+    """Finds the bars that a backtest ignored because their period had already closed. Batches must come in order."""
 
     def __init__(self, book: Book) -> None:
         self._bar_s, periods = book.features.bar_s, bar_periods(book)

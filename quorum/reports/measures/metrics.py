@@ -34,7 +34,7 @@ NO_VARIANCE = f"there are fewer than {MIN_RETURNS} daily returns or no variance,
 
 
 class Metric(NamedTuple):
-    """One measure as data, read by the report's tooltips and the reference page."""
+    """The definition of one performance metric, from which the report's tooltips and the reference page are made."""
 
     name: str
     label: str

@@ -29,7 +29,9 @@ BATCH_ROWS = 16_384
 
 
 def price_times(frame: Frame) -> Ints:
-    """Return from when each row counts: once observed, or from its end if it is a bar that a mark would wait for."""
+    """Return the time from which each price counts towards equity: when it was observed, or the end of a slightly late
+    bar.
+    """
     delay = frame.observed_at - frame.occurred_at
     if not (is_late := (frame.kind == BAR) & (delay > 0)).any():
         return frame.observed_at

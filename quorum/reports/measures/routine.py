@@ -1,4 +1,4 @@
-"""Keeps the caveats that nearly every run on stocks has from burying the others. Each is known by a phrase in it."""
+"""Sorts and shortens a run's warnings, so that routine ones, such as missing dividends, do not bury the others."""
 
 from __future__ import annotations
 

@@ -71,7 +71,7 @@ class HitRate(msgspec.Struct, kw_only=True):
 
 
 class Score(msgspec.Struct, kw_only=True):
-    """A row of a scorecard."""
+    """The accuracy, profit factor and calibration of one group of predictions, such as those of one model."""
 
     model: str
     group: dict[str, str]
@@ -180,7 +180,7 @@ def table_of(rows: list[tuple[object, ...]], types: dict[str, str]) -> Table:
 
 
 def hit_rate(outcomes: Table) -> HitRate | None:
-    """Measure a table of outcomes. Return None if it is empty."""
+    """Return how often the predictions in a table came true, or None if it is empty."""
     total, move = len(outcomes["at"]), outcomes["move"]
     if not total:
         return None

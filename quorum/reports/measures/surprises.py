@@ -19,7 +19,9 @@ DRIFT_PCT = 2.0
 
 
 class Surprises:
-    """Follows a run's entries."""
+    """Watches a run's entries for likely mistakes, such as a stop in the wrong unit or a size far from the intended
+    one.
+    """
 
     def __init__(self) -> None:
         self.unfilled: dict[str, TradeApproved] = {}

@@ -23,7 +23,10 @@ Setting = dict[str, Scalar]
 
 
 class VoteDay(NamedTuple):
-    """Sums over a day's questions. A stake is 1, -1 or 0, or a weight; a move is the return until the next question."""
+    """One day's totals of votes and the price moves after them.
+
+    A stake is the vote as a position (1, -1, 0 or a weight), and a move is the return until the next question.
+    """
 
     questions: float
     stake: float
@@ -60,7 +63,10 @@ class Votes(msgspec.Struct, frozen=True):
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    """Result of one setting. `metrics` are those of docs/reference/metrics.md; None if a metric has no value."""
+    """The result of one combination in a sweep.
+
+    `metrics` are those of docs/reference/metrics.md, or None if undefined.
+    """
 
     setting: Setting
     orders: int = 0

@@ -50,7 +50,7 @@ _SEQ = attrgetter("seq")
 
 
 class Tally:
-    """The folds of one run. Following its events raises ArchiveError if the log is damaged."""
+    """Accumulates all of a run's statistics in one pass over its events. Raises ArchiveError if the log is damaged."""
 
     def __init__(self, run: RunDir, book: Book) -> None:
         self.book, self._run = book, run

@@ -42,7 +42,10 @@ _BY_OPENING = attrgetter("opened_at", "instrument", "rank")
 
 
 class Change(msgspec.Struct, array_like=True, gc=False):
-    """The first fields of `Booked`, which are enough for charts and cheaper to read. Times are in ns."""
+    """A change of a position: a short form of `Booked` that is enough for charts and faster to read.
+
+    Times are in ns.
+    """
 
     at: int
     """When it occurred, but not before the position's previous change."""

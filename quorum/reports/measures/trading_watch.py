@@ -57,7 +57,7 @@ FUNDING_NS = 8 * 60 * NS_PER_MIN
 
 
 class Derivatives(msgspec.Struct, kw_only=True):
-    """What the venue did to a run's perpetuals and futures."""
+    """The funding, liquidations and other events that the venue applied to a run's perpetuals and futures."""
 
     funding_paid: float
     """Negative if the book received more than it paid."""
@@ -67,7 +67,7 @@ class Derivatives(msgspec.Struct, kw_only=True):
 
 
 class Actions(msgspec.Struct, kw_only=True):
-    """The corporate actions that met a position."""
+    """The splits, dividends and other corporate actions that occurred while a run held the instrument."""
 
     dividends_received: float
     """Negative if shorts paid more."""
@@ -90,7 +90,7 @@ class Held(msgspec.Struct, gc=False):
 
 
 class Holdings:
-    """What happened in one instrument. Times are in ns."""
+    """The history of a run's positions in one instrument. Times are in ns."""
 
     def __init__(self, file: Scratch) -> None:
         times = partial(Column[int], "q", file)

@@ -94,7 +94,7 @@ class _Market(NamedTuple):
 def unmodeled(
     book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], noted: Noted
 ) -> dict[str, str]:
-    """Return a sentence for each kind of fault that a run has, by the name of its kind."""
+    """Return a warning, by kind, for each feature of a run's markets that the backtest does not model."""
     end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
     most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
     found: dict[str, dict[str, str]] = {}

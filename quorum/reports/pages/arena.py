@@ -54,7 +54,7 @@ class Figure(msgspec.Struct, frozen=True):
 
 
 class Standing(msgspec.Struct, frozen=True, kw_only=True):
-    """How an entrant did."""
+    """One entrant's results on the leaderboard of an arena, a contest between models on the same data."""
 
     name: str
     is_baseline: bool
@@ -105,7 +105,7 @@ class Likeness(msgspec.Struct, frozen=True):
 
 
 class SecondRound(msgspec.Struct, frozen=True):
-    """What the second round has changed, as means over the samples."""
+    """How a second round of voting, in which models see each other's reasons, changed the results on average."""
 
     changed_votes: float
     gain: float
@@ -117,7 +117,7 @@ class SecondRound(msgspec.Struct, frozen=True):
 
 
 class Leaderboard(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of an arena."""
+    """The ranked results of an arena, a contest between models on the same data."""
 
     name: str
     start: str

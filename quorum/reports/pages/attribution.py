@@ -42,7 +42,7 @@ UNEXPLAINED = "unexplained"
 
 
 class Part(msgspec.Struct, frozen=True):
-    """One row of a table."""
+    """The number of trades and the profit of one group, such as one instrument, in a breakdown of a run's profit."""
 
     name: str
     pnl: Decimal
@@ -51,7 +51,7 @@ class Part(msgspec.Struct, frozen=True):
 
 
 class Attribution(msgspec.Struct, frozen=True):
-    """The profit of a run, and its parts by each key of `TITLES`."""
+    """A run's profit, broken down by instrument, side, holding time and the other groupings in `TITLES`."""
 
     currency: str
     profit: Decimal
@@ -60,7 +60,7 @@ class Attribution(msgspec.Struct, frozen=True):
 
 
 def attribute(results: Results) -> Attribution:
-    """Return the attribution of a run."""
+    """Break a run's profit down by instrument, side, holding time and other groupings."""
     with localcontext(CONTEXT):
         parts = Parts(results)
         for trip in results.trading.trips():

@@ -39,7 +39,7 @@ NAMED_WEIGHTS = 8
 
 
 class Marker(msgspec.Struct):
-    """The first event of its kind within one candle."""
+    """A marker on a chart for an event such as a fill. Only the first event of each kind in a candle is marked."""
 
     time_s: int
     kind: str
@@ -54,7 +54,9 @@ class Marker(msgspec.Struct):
 
 
 class Box(msgspec.Struct, frozen=True):
-    """A resting order, a zone of an indicator, or a time in which the market was closed."""
+    """A rectangle on a chart: a resting order, an indicator's price zone, or a period in which the
+    market was closed.
+    """
 
     kind: str
     """`stop`, `target` or `limit`; `bullish`, `bearish` or `neutral`; or `closed`."""
@@ -82,7 +84,7 @@ class Line(msgspec.Struct, frozen=True):
 
 
 class Equity(msgspec.Struct, frozen=True):
-    """The last mark by the end of each candle, and its fall below the highest one before."""
+    """The equity at the end of each candle of a chart, and its drawdown from the previous peak."""
 
     time_s: list[int]
     """Those of the candles, and of marks before and after the instrument's prices."""
@@ -103,7 +105,10 @@ class Weights(msgspec.Struct, frozen=True):
 
 
 class Chart(msgspec.Struct, kw_only=True):
-    """Times are starts of candles, in seconds since the epoch. Prices are per share as of the end of `view`."""
+    """The data of one instrument's chart.
+
+    Times are the starts of candles, in seconds since 1970. Prices are adjusted for splits up to the end of `view`.
+    """
 
     instrument: str
     interval_s: int
@@ -156,7 +161,10 @@ def _sentence(event: Event) -> str:
 
 
 def extremes(pick: np.ufunc, values: Floats, before: int, lasts: Ints) -> Floats:
-    """Reduce the rows after `before` up to each of `lasts` in turn. A span without rows repeats the last value."""
+    """Return the maximum or minimum (`pick`) of consecutive spans of `values`, which end at the indexes `lasts`.
+
+    The first span begins after the index `before`. An empty span repeats the last value.
+    """
     firsts = np.minimum(np.append(before, lasts[:-1]) + 1, lasts)
     return cast("Floats", pick(pick.reduceat(values[: lasts[-1] + 1], firsts), values[lasts]))
 
@@ -191,7 +199,7 @@ def equity_of(
 
 
 class Holdings:
-    """The shares of equity that a portfolio held at its marks."""
+    """A portfolio's weights over time, as fractions of equity, for its chart."""
 
     def __init__(
         self, book: Book, events: Iterable[PositionChanged | Change | ActionApplied], prices: Prices, marks: Curve

@@ -27,7 +27,7 @@ class Measure(msgspec.Struct, frozen=True):
 
 
 class Figures(msgspec.Struct, frozen=True, kw_only=True):
-    """Figures as text, with their units."""
+    """A run's performance figures, formatted with their units for display."""
 
     caveats: tuple[str, ...]
     tiles: list[tuple[str, str, str]]

@@ -239,11 +239,11 @@ def _ended(
 
 
 def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
-    """Return a run's entry in the log of trials."""
+    """Describe a run for the log of all backtests, which the test of luck uses to count how many were tried."""
     fills = summary.fills if isinstance(summary, Unlogged) else int(summary.metrics.get("fills") or 0)
     return trial_of(book, parse_iso(summary.start), parse_iso(summary.end), fills, summary.end_equity)
 
 
 def priced_of(prices: Prices) -> Priced:
-    """Return when prices were available."""
+    """Return the times of a run's first and last price."""
     return Priced.at([at for at, _ in prices.values() if len(at)])

@@ -1,4 +1,6 @@
-"""How the candidates of a run fared: in words for the terminal and the report, and as a chart of their accuracy."""
+"""Reports how the models on trial fared in a run: as text for the terminal and the report, and as a
+chart of accuracy.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +24,7 @@ WIDTH, HEIGHT = 600, 200
 
 
 class Status(msgspec.Struct, kw_only=True):
-    """A candidate at one moment."""
+    """The rollout stage and track record of a model on trial, at one moment."""
 
     model: str
     incumbent: str
@@ -53,14 +55,14 @@ class Status(msgspec.Struct, kw_only=True):
 
 
 class History(NamedTuple):
-    """A candidate at the end of a run, and its record after each round."""
+    """The final status of a model on trial, and how its track record developed during the run."""
 
     status: Status
     scores: list[CandidateScored]
 
 
 def read_candidates(run: RunDir, book: Book) -> list[History]:
-    """Return the history of every candidate of a run."""
+    """Read from a run's log how each model on trial has fared."""
     found = {
         each.model: History(Status(model=each.model, incumbent=each.replaces), []) for each in book.rollout.candidates
     }
@@ -112,7 +114,7 @@ def _y_of(accuracy: float) -> int:
 
 
 def live_candidates(desk: Desk) -> list[Status]:
-    """Return the status of every candidate of a running book."""
+    """Return the rollout stage and track record of each model on trial in a live book."""
     trials = trials_of(desk)
     full = {model for model, trial in trials.items() if trial.stage == "full"}
     return [

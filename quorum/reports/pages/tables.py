@@ -78,7 +78,7 @@ FILLS: Columns[Fill] = {
 
 
 def attributes(**types: pa.DataType) -> Columns[Any]:
-    """Return columns that are the attributes of the same names."""
+    """Define table columns, by name and type, that each read the attribute of that name from a row's object."""
     return {name: (kind, attrgetter(name)) for name, kind in types.items()}
 
 
@@ -94,7 +94,7 @@ def inert(text: str) -> str:
 
 
 def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
-    """Write a file of `write_rows`."""
+    """Write items to a CSV file, one per row, in the format of `write_rows`."""
     with path.open("w", encoding="utf-8", newline="") as file:
         write_rows(file, columns, items)
 

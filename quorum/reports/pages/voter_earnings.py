@@ -68,7 +68,10 @@ class ChangedOrder(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Step(_Amounts, frozen=True, kw_only=True):
-    """What changes when a voter joins a coalition. Its share is the sum of `gain / one_in` over its steps."""
+    """The change in profit when one model is added to a subset of the voters.
+
+    The model's Shapley share of the profit is the sum of `gain / one_in` over all its steps.
+    """
 
     silent: tuple[str, ...]
     """Voters that stay silent."""
@@ -91,7 +94,10 @@ class Step(_Amounts, frozen=True, kw_only=True):
 
 
 class Row(_Amounts, frozen=True, kw_only=True):
-    """One row of the voter earnings, in the book's currency."""
+    """One voter's share of a run's profit, its bill for model calls, and the difference.
+
+    Shares are in the book's currency.
+    """
 
     name: str
     kind: Literal["voter", "screen", "rule", "total"]
@@ -124,7 +130,7 @@ class Row(_Amounts, frozen=True, kw_only=True):
 
 
 class Coalition(msgspec.Struct, frozen=True):
-    """The result of the book if only these models vote."""
+    """The backtest's result when only one subset of the models votes."""
 
     voters: tuple[str, ...]
     profit: Decimal

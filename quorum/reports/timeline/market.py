@@ -136,7 +136,7 @@ class Prices:
 
 
 class Exposure(NamedTuple):
-    """Units of an instrument, or cash if that is empty."""
+    """A holding to be valued in the book's currency: a quantity of an instrument, or cash if `instrument` is empty."""
 
     amount: float
     instrument: str
@@ -145,7 +145,7 @@ class Exposure(NamedTuple):
 
 
 class Lasting(NamedTuple):
-    """The market events after which time has passed, from the journal entry `after` on."""
+    """The market events after entry `after` that are the last of their timestamp, at which equity can be measured."""
 
     after: int
     seqs: Ints

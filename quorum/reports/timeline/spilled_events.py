@@ -36,7 +36,7 @@ log = getLogger("quorum.following")
 
 
 class Shelf:
-    """Has no file while it is empty. One thread at a time may use it."""
+    """Stores a live book's old events in an SQLite file, which the first write creates. It is not thread-safe."""
 
     def __init__(self, path: Path | None = None, count: int = 0) -> None:
         """Continue after the first `count` events of the file at `path`. Raises sqlite3.Error if it has fewer."""

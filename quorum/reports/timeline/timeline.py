@@ -65,7 +65,9 @@ seq_of = attrgetter("seq")
 
 
 def log_order(event: Event) -> tuple[int, int]:
-    """Return the sort key of an event: its journal entry first, then the entry's results along the flow."""
+    """Return an event's sort key: by the input that caused it, with the input first and its results in processing
+    order.
+    """
     return event.seq, _STAGE[type(event)]
 
 

@@ -35,7 +35,7 @@ decoded_book = lru_cache(maxsize=64)(book_of)
 
 
 class Valuation:
-    """A projection, valued at the prices of a market. Its dictionaries hold only immutable values."""
+    """A book's state with its positions valued at market prices. Its dictionaries hold only immutable values."""
 
     def __init__(self, book: Book, market: Market) -> None:
         self.book, self._market, self._projection = book, market, Projection()

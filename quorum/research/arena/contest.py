@@ -43,7 +43,7 @@ LINES = list(product(("solid", "dash", "dashdot"), (f"c{n}" for n in range(8))))
 
 
 class Contest:
-    """The backtests and memory tests of a field."""
+    """Plans and runs an arena: each competing model's backtests, and tests of whether it memorized the period."""
 
     def __init__(self, field: Field, cutoffs: Mapping[str, int], questions: int) -> None:
         """Plan everything, and ask no model. Raises QuorumError.

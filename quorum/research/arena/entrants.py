@@ -1,4 +1,4 @@
-"""Builds an arena's field from a book: a matrix with one panel of voters for each entrant."""
+"""Builds the list of models that compete in an arena, as an experiment with one set of voters for each entrant."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ KEPT = ("name", "archive", "models", "analysts", "budget", "documents")
 
 
 class Entries(NamedTuple):
-    """Who enters besides the book's own voters, and on what terms. The fields are options of `quorum arena`."""
+    """The options of `quorum arena`: which models compete besides the book's own, and under which conditions."""
 
     models: Sequence[str]
     prompts: Sequence[str]
@@ -82,7 +82,7 @@ class Entries(NamedTuple):
 
 
 class Field(NamedTuple):
-    """The entrants of an arena."""
+    """The models and baselines that compete in an arena, a contest on the same market data."""
 
     plan: Plan
     """Its books replay without the answers that are missing, which count as failures."""
@@ -92,7 +92,7 @@ class Field(NamedTuple):
 
 
 def field_of(path: Path, entries: Entries) -> Field:
-    """Read a book and enter its voters. Raises BookError."""
+    """Read a book, and make its models the entrants of an arena contest. Raises BookError."""
     data = read_settings(path, entries.overrides, entries.archive)
     written, start, end, caveats = build_book(data, path), entries.start, entries.end, []
     voters = list(written.asked)

@@ -31,7 +31,7 @@ def likenesses(results: Results, voters: Sequence[str]) -> Iterator[Likeness]:
 
 
 def second_round_of(book: Book, once: Sequence[Outcome], twice: Sequence[Outcome]) -> SecondRound:
-    """Compare the samples of a consensus without and with the second round, day by day and after its bill."""
+    """Compare the vote's daily results with and without a second round of debate, net of that round's cost."""
     pairs = list(zip(once, twice, strict=True))
     stakes = [(x.votes.stakes, y.votes.stakes) for x, y in pairs]
     changed = sum(x.get(key, 0) != y.get(key, 0) for x, y in stakes for key in x | y) / len(pairs)

@@ -25,12 +25,12 @@ MIN_DAYS = 30
 
 
 def total_return(returns: Floats) -> Figure:
-    """Return the mean of the samples' total returns."""
+    """Return the total return, averaged over repeated runs, with its interval. `returns` has the shape (runs, days)."""
     return _figure(returns.shape[1], lambda days: np.mean([np.prod(1 + each[days], axis=1) for each in returns], 0) - 1)
 
 
 def drawdown(returns: Floats) -> Figure:
-    """Return the mean of the samples' deepest drawdowns, from one day's end to another's."""
+    """Return the maximum drawdown of daily equity, averaged over repeated runs, with its interval."""
 
     def deepest(daily: Floats) -> Floats:
         equity = np.cumprod(1 + daily, axis=1)
@@ -41,7 +41,10 @@ def drawdown(returns: Floats) -> Figure:
 
 
 def share(part: Floats, whole: Floats) -> Figure | None:
-    """Return the ratio of two sums, or None if the whole is empty. Days without any of it are no evidence."""
+    """Return the sum of `part` over the sum of `whole`, with its interval.
+
+    Days on which `whole` is 0 are ignored. The result is None if no day is left.
+    """
     part, whole = (each.sum(axis=0)[whole.any(axis=0)] for each in (part, whole))
     return _figure(len(whole), lambda days: part[days].sum(axis=1) / whole[days].sum(axis=1)) if len(whole) else None
 

@@ -29,7 +29,10 @@ _SENTENCES = {
 
 
 def median_sample(samples: Sequence[Outcome]) -> Outcome:
-    """Return the sample with the median return, the lower of two. Their mean would be smoother than any account."""
+    """Return the repeated run with the median return (the lower of two).
+
+    Averaging the runs would understate volatility.
+    """
     return sorted(samples, key=lambda each: each.end_equity)[(len(samples) - 1) // 2]
 
 
@@ -104,7 +107,9 @@ def _judged(standing: Standing, samples: Sequence[Outcome], trials: int, periods
 
 
 def conclusions(standings: Sequence[Standing], may_remember: Collection[str]) -> Iterator[str]:
-    """Yield who leads, whether that lead is real, and who has shown what."""
+    """Yield an arena's conclusions as sentences: which entrant leads, whether significantly, and what
+    each has shown.
+    """
     first, findings = standings[0], {each.finding for each in standings if not each.is_baseline}
     rivals = f"but on these data it may rank as low as {first.ranks[1]} of {len(standings)}"
     lead = "but it may remember some of these days" if first.name in may_remember else "by more than chance"

@@ -105,7 +105,7 @@ def changed_orders(before: Orders, after: Orders) -> list[ChangedOrder]:
 
 
 class Played(NamedTuple):
-    """The result of one coalition. Days count from 1970."""
+    """The result of a backtest in which only a subset of the models voted. Days count from 1970."""
 
     profit: Decimal
     """Rounded to a cent."""

@@ -40,7 +40,10 @@ Advance = Callable[[int], None]
 def earnings_of(
     run: Finished, archive: Place | None = None, workers: int = 1, advance: Advance = lambda _: None
 ) -> VoterEarnings:
-    """Replay all coalitions of a run's voters and return their earnings. Raises QuorumError if it has no voter."""
+    """Backtest every subset of a run's voters, and return each one's share of the profit.
+
+    Raises QuorumError without voters.
+    """
     book, voters = run.book, run.book.analysts.models
     if not voters:
         raise BookError(f"{run.folder}: no model votes in this book; `quorum explain` splits its profit")
@@ -83,7 +86,10 @@ def _few_trades(run: Finished, rows: Sequence[Row]) -> Iterator[str]:
 
 
 def step_of(run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance) -> Step:
-    """Return one step of a voter, or that of the rule, with all its orders. Raises QuorumError."""
+    """Return the orders and profit that change when one voter joins a subset of the others, or those of the rule alone.
+
+    Raises QuorumError.
+    """
     voters = run.book.analysts.models
     one_of((*voters, RULE), name, "voter")
     others = frozenset(one_of([each for each in voters if each != name], each, "other voter") for each in silent)

@@ -34,7 +34,7 @@ from quorum.storage.trial_log import record_trials
 
 
 class Findings(NamedTuple):
-    """What an experiment found."""
+    """The results of an experiment: its ranked configurations, and their tests out of sample."""
 
     ranking: list[Score]
     training: list[list[Score]]
@@ -44,7 +44,7 @@ class Findings(NamedTuple):
 
 
 def count_rows(plan: Plan, folds: Folds) -> int:
-    """Return the number of rows that an experiment will ask for, at most."""
+    """Return the largest number of backtests that an experiment may need."""
     matrix = plan.matrix
     candidates = len(plan.candidates()) * (matrix.search.trials if matrix.search else 1)
     windows = len(plan.periods) + sum(map(len, folds.training))
@@ -52,7 +52,7 @@ def count_rows(plan: Plan, folds: Folds) -> int:
 
 
 def run_experiment(runner: Runner, folds: Folds) -> Findings:
-    """Run all backtests, and log the candidates as trials."""
+    """Run all of an experiment's backtests, and count each configuration in the log of trials for the test of luck."""
     plan = runner.plan
     selections = [plan.periods, *folds.training]
     ranking, *training = (
@@ -130,7 +130,7 @@ def _unchosen(holdout: Holdout, ranking: Sequence[Score]) -> Outcome:
 
 
 class Preview(NamedTuple):
-    """The candidates as far as they are known before any backtest."""
+    """The books of an experiment's configurations, and the number of invalid ones, before any backtest runs."""
 
     books: dict[Candidate, Book]
     invalid: Counter[str]
@@ -183,7 +183,10 @@ def check_periods(plan: Plan, preview: Preview) -> None:
 
 
 def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> list[Estimate]:
-    """Price the unanswered questions of the candidates, as if each were also tested. No model is asked."""
+    """Estimate what an experiment's unrecorded model calls will cost, if every configuration is tested.
+
+    No model is asked.
+    """
     windows = [*plan.periods, *(window for split in folds.training for window in split)]
     windows += [holdout.window for path in folds.paths for holdout in path]
     distinct = {}

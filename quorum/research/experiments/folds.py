@@ -26,7 +26,7 @@ from quorum.schemas.base import NS_PER_DAY
 
 
 class Holdout(NamedTuple):
-    """Days to trade with what the split of this number chose."""
+    """An out-of-sample period, and the number of the train/test split whose winner is traded in it."""
 
     split: int
     window: Window
@@ -34,7 +34,7 @@ class Holdout(NamedTuple):
 
 
 class Folds(NamedTuple):
-    """The training windows of each split, and the paths through the test windows."""
+    """The training periods of each train/test split, and the chains of test periods that form out-of-sample tracks."""
 
     training: list[tuple[Window, ...]]
     paths: list[list[Holdout]]

@@ -24,7 +24,7 @@ class Period(Section, frozen=True, kw_only=True):
 
 
 class Range(Section, frozen=True, kw_only=True):
-    """Numbers to search, both ends included. They are whole if both ends are."""
+    """The range in which a parameter is searched, including both ends. Values are integers if both ends are."""
 
     low: int | float
     high: int | float
@@ -45,7 +45,9 @@ class Search(Section, frozen=True, kw_only=True):
 
 
 class WalkForward(Section, frozen=True, kw_only=True, tag_field="method", tag="walk_forward"):
-    """Chooses on some days, trades the next ones, and moves on."""
+    """The settings of walk-forward validation: choose the best on training days, trade the following
+    days, and roll on.
+    """
 
     train_days: Count
     test_days: Count
@@ -69,7 +71,7 @@ class CrossValidation(Section, frozen=True, kw_only=True, tag_field="method", ta
 
 
 class Matrix(Section, frozen=True, kw_only=True):
-    """An experiment. Paths are relative to its file."""
+    """The contents of an experiment's YAML file: what to vary, and how to validate. Paths are relative to that file."""
 
     books: Annotated[tuple[str, ...], Meta(min_length=1)]
     archive: str = ""

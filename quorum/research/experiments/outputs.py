@@ -116,7 +116,7 @@ def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
 
 
 def line_of(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
-    """Return the line of the returns of consecutive runs, in percent."""
+    """Return a chart line of the cumulative return of consecutive backtests, in percent."""
     days = [at for outcome in outcomes for at in outcome.days]
     growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
     x = [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))]

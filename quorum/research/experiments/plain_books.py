@@ -1,4 +1,4 @@
-"""Which books a sweep's shortcut can take.
+"""Decides which books are simple enough ("plain") for a sweep's compiled fast path.
 
 A book is plain if it follows `ema_cross` or a signal on the bars of one spot instrument with market orders,
 and leaves every setting outside `KNOWN` at its default. A user's file is never plain, because it may do anything.
@@ -28,7 +28,7 @@ KNOWN = {
 
 
 def is_plain(book: Book) -> bool:
-    """Return whether the shortcut knows all of a book's settings."""
+    """Return whether a book uses only settings that a sweep's compiled fast path supports."""
     parts = book, book.instruments[0], book.strategy, book.risk, book.venue, book.breakers
     opening_ns = min(OPENING_SHARE * book.features.bar_s * NS_PER_S, LONGEST_OPENING_NS)
     return (

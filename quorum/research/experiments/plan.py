@@ -37,7 +37,7 @@ class Window(NamedTuple):
 
 
 class BookFile(NamedTuple):
-    """A book as its file has it."""
+    """A book's settings as read from its file, before an experiment varies them."""
 
     data: dict[str, Any]
     build: Build
@@ -45,7 +45,7 @@ class BookFile(NamedTuple):
 
 
 class Candidate(NamedTuple):
-    """Something that could be traded."""
+    """One configuration that an experiment can choose: a combination of a book, models and parameters."""
 
     book: str
     models: str
@@ -59,7 +59,7 @@ class Candidate(NamedTuple):
 
 
 class Row(NamedTuple):
-    """One backtest."""
+    """One backtest of an experiment: a configuration with its period, seed and sample."""
 
     candidate: Candidate
     window: Window
@@ -69,7 +69,7 @@ class Row(NamedTuple):
 
 @dataclass(frozen=True)
 class Plan:
-    """A matrix with its files read and its dates parsed."""
+    """An experiment's definition, with the books that it names loaded and its dates parsed."""
 
     name: str
     matrix: Matrix
@@ -100,10 +100,10 @@ class Plan:
 
 
 def drawn(book: Book, seed: int, sample: int) -> Book:
-    """Return the book of a seed and a sample; with 0 and 0, the book itself.
+    """Return a book with random variations, to test robustness. Seed 0 and sample 0 leave it unchanged.
 
-    A replay has no randomness, but its execution costs are guesses. A seed multiplies each by its own factor from 0.5
-    to 1.5, the same for all candidates. A sample asks outside models and coins again; others would repeat themselves.
+    A seed multiplies each execution cost by its own factor from 0.5 to 1.5, the same for all configurations. A sample
+    gets fresh answers from external models and coin-flip voters; the other voters are deterministic.
     """
     if sample and (book.asks_outside or any(book.models[name].kind == "coin" for name in book.asked)):
         book = replace(book, analysts=replace(book.analysts, sample=book.analysts.sample + sample))

@@ -1,6 +1,6 @@
-"""Gets the outcome of each row: from the store if nothing that it depends on has changed, or else from a worker.
+"""Runs an experiment's backtests in worker processes, and reuses stored results whose inputs have not changed.
 
-A failure is an outcome like any other, but it is not stored, so the next run tries again.
+A failed backtest is reported but not stored, so the next run tries it again.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Advance = Callable[[int, int], None]
 
 
 class Runner:
-    """Runs rows, each distinct backtest once, and keeps their outcomes."""
+    """Runs an experiment's backtests, each distinct one only once, and stores their results."""
 
     def __init__(
         self, plan: Plan, store: Store, pool: Pool, asker: Asker, advance: Advance, *, scores_votes: bool = False
@@ -115,7 +115,10 @@ class Runner:
 
 @contextmanager
 def progress(rows: int) -> Iterator[Advance]:
-    """Show the backtests and the time left. Rows that need none leave the total, or they would count as speed."""
+    """Show a progress bar of backtests.
+
+    Cached results are taken off the total, so they do not distort the time left.
+    """
     with Bar() as bar:
         task = bar.add_task("backtests", total=rows)
 

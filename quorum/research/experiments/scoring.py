@@ -1,4 +1,4 @@
-"""Measures a candidate over its rows, and ranks candidates."""
+"""Scores each configuration of an experiment over all its backtests, and ranks the configurations."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FAILED = "failed"
 
 
 class Score(NamedTuple):
-    """How a candidate did."""
+    """The combined metrics of one configuration over all its backtests in an experiment."""
 
     candidate: Candidate
     metrics: Metrics
@@ -36,9 +36,10 @@ class Score(NamedTuple):
 
 
 def score(candidate: Candidate, repeats: Sequence[Sequence[Outcome]], rank_by: RankBy, periods_per_year: int) -> Score:
-    """Score a candidate. `repeats` has the outcomes of its windows, for each seed and sample.
+    """Score one configuration of an experiment. `repeats` has its backtests' results for each seed and sample.
 
-    A book that stops trading also stops losing, so one stopped row excludes the candidate under every metric.
+    If any backtest stopped trading early, the configuration is excluded: stopping also stops losses, which would
+    flatter it.
     """
     outcomes = [outcome for repeat in repeats for outcome in repeat]
     if any(outcome.failure for outcome in outcomes):

@@ -21,7 +21,7 @@ DIGITS = 4
 
 
 class Study:
-    """One search. It knows nothing but the scores that it receives."""
+    """One Optuna search for parameters. It sees only the scores that it is given, and no market data."""
 
     def __init__(self, search: Search, base: Candidate) -> None:
         """Search the parameters to add to `base`."""

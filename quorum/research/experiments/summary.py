@@ -34,7 +34,7 @@ MAX_WINDOWS_NAMED = 3
 
 
 class Entry(msgspec.Struct, frozen=True):
-    """A candidate and its `Score`."""
+    """One line of an experiment's ranking: a configuration and its score."""
 
     setting: Setting
     metrics: Metrics
@@ -117,7 +117,10 @@ def _dates(window: Window) -> str:
 
 
 def choice_of(runner: Runner, ranking: Sequence[Score]) -> Choice | None:
-    """Return the candidates with one seed and sample. The mean of several would be smoother than any account."""
+    """Collect the daily returns of an experiment's configurations, for testing the winner against luck.
+
+    One backtest of each is used, because an average over seeds would understate volatility.
+    """
     if winner(ranking) is None:
         return None
     runs = [runner.as_written(one.candidate) for one in ranking if one.metrics]
@@ -198,7 +201,7 @@ def _test_caveats(found: Findings) -> Iterator[str]:
 
 
 class MedianPath(msgspec.Struct, frozen=True):
-    """The path with the median return (the lower of two), against the market."""
+    """The out-of-sample track with the median return (the lower of two), compared with buy and hold."""
 
     path: int
     """Its index in `paths`."""
@@ -208,9 +211,9 @@ class MedianPath(msgspec.Struct, frozen=True):
 
 
 def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods_per_year: int) -> MedianPath | None:
-    """Return the median of the measured `paths`, or None if there is none or rows failed.
+    """Return the out-of-sample track with the median return, or None if there is none or backtests failed.
 
-    A path is compared with buy and hold on its own days, and its edge is tested as `quorum explain` tests a run's.
+    It is compared with buy and hold on the same days, and tested for luck as `quorum explain` tests a run.
     """
     if not paths or not all(paths):
         return None
@@ -266,7 +269,9 @@ def _edge(edge: verdict.Figures | None) -> str:
 
 
 def restart_caveats(runner: Runner, folds: Folds, found: Findings) -> Iterator[str]:
-    """Yield where a path differs from a book without restarts: it drops positions, and goes on after a stop."""
+    """Yield warnings on how chained test periods differ from continuous trading: positions and halts end with each
+    period.
+    """
     if dropped := sum(found.tested[each][0].ends_open for path in folds.paths for each in path[:-1]):
         yield (
             f"Test windows that ended with an open position: {dropped:,}. The next one starts flat, so the book misses"

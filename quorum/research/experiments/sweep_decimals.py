@@ -1,6 +1,7 @@
-"""The shortcut's account in decimals, for what 64 bits cannot hold: prices without a tick, and parts of a position.
+"""The accounting of a sweep's fast path in decimals, for fractional positions and prices without a tick size.
 
-It visits only the bars at which the position changes, and sizes as `agents/goals/sizer.py` does.
+These do not fit 64-bit integers. Only bars at which the position changes are visited, and sized as in
+`agents/goals/sizer.py`.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ DIGITS = 40
 
 
 class Turns(NamedTuple):
-    """The bars after which another position is wanted, with the open and the available lots of the next ones."""
+    """The bars at which the wanted position changes, each with the next bar's open and tradable volume."""
 
     rows: Ints
     wanted: Floats
@@ -35,7 +36,9 @@ class Turns(NamedTuple):
 
 
 class Ledger(NamedTuple):
-    """What has become of some turns."""
+    """The orders, fills, cash and positions that a sweep's fast path computes from the changes of the
+    wanted position.
+    """
 
     ordered: Ints
     """The row of each order."""
@@ -54,7 +57,10 @@ class _UnknownError(Exception):
 
 
 def in_decimals(desk: Desk, turns: Turns, last_row: int) -> Ledger | None:
-    """Return what a plain book makes of its turns, or None to give up. Orders after the last row never fill."""
+    """Simulate the changes of a wanted position in exact decimals, or return None if the full engine must do it.
+
+    An order after the last bar never fills.
+    """
     account, ordered, filled, costs = _Account(desk), [], [], []
     accounts, are_brief = [account.in_units()], np.diff(turns.rows, append=last_row + 1) == 1
     try:

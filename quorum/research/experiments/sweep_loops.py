@@ -33,7 +33,9 @@ SIZE_DIGITS = 13
 
 
 class Terms(NamedTuple):
-    """A book's numbers for `account`. Money is in a unit that divides every amount, and quantities are in lots."""
+    """A book's settings as integers for the compiled loop `account`: money in a common smallest unit, quantities in
+    lots.
+    """
 
     cash: int
     tick_value: int
@@ -93,7 +95,9 @@ def _whole_lots(lots: float, terms: Terms) -> int:
 
 @_compiled
 def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Terms, after: Ints) -> int:
-    """Write the cash and the signed lots after each turn. Return the sum of the fees, or -1 to give up.
+    """Write the cash and the signed lots after each change of position.
+
+    Return the total fees, or -1 to use the full engine.
 
     A turn is its row, the side held before, the side wanted and the side reached.
     Each has its close and its fill's price in ticks, and the lots that its fills may take of the volume.

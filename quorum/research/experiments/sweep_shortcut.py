@@ -1,7 +1,7 @@
-"""A sweep's shortcut for plain books: compiled loops find the core's fills and equity, without any event.
+"""A sweep's fast path for simple books: compiled loops compute the same fills and equity as the full engine.
 
-The shortcut models no limit. Where one might act, a number might overflow, or a float cannot decide a rounding, it
-gives up, and the core replays that book.
+The fast path models no risk limits. If a limit might apply, a number might overflow, or a float cannot decide a
+rounding, that book is run by the full engine instead.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _SIDES: tuple[Side, Side] = "sell", "buy"
 
 
 class Traded(NamedTuple):
-    """What a book has done."""
+    """The trade counts, positions and equity curve that a sweep's fast path has computed for one book."""
 
     counted: Outcome
     """Its orders, fills, fees and round trips."""
@@ -51,7 +51,7 @@ def _tick_of(plain_book: Book) -> Decimal:
 
 
 class Shortcut:
-    """The bars of a sweep, and the exact prices that its books share."""
+    """Backtests simple books with compiled loops, on bars and exact prices that all of a sweep's runs share."""
 
     def __init__(self, frames: Sequence[Frame], calendar: Calendar | None) -> None:
         """Take the market data of one instrument."""

@@ -30,7 +30,9 @@ STDERR = 2
 
 
 class Job(NamedTuple):
-    """An encoded book and its inputs, with the digests that the worker must find."""
+    """One backtest for a worker process: the book, its inputs, and digests to verify that its code and data are the
+    same.
+    """
 
     book: bytes
     sources: Sources
@@ -71,7 +73,7 @@ def backtest(job: Job) -> Outcome:
 
 
 def failure(why: str) -> Outcome:
-    """Return the outcome of a row that failed."""
+    """Return the result that stands for a failed backtest in an experiment."""
     return Outcome(setting={}, failure=why)
 
 

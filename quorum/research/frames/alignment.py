@@ -1,4 +1,4 @@
-"""Finds the bar to which each number belongs, and from that the time at which a book may know it."""
+"""Aligns a user's signals and series with the bars, and works out when a backtest may first see each value."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ NOISE = 1e-12
 
 
 class Timeline:
-    """The distinct labels of the bars, in order. A step is a place among them. All methods raise BookError."""
+    """The sorted, distinct timestamps of a user's bars, with which signals are aligned. A step is an index into them.
+
+    All methods raise BookError.
+    """
 
     def __init__(self, bars: ImportedBars, book: Book) -> None:
         self.caveats: list[str] = []

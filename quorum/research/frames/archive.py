@@ -32,7 +32,10 @@ from quorum.strategies.columns.definition import MISSING, PRICES, ColumnsDefinit
 
 
 class Frames:
-    """Frames on their way into an archive. All methods raise QuorumError."""
+    """Collects the data frames passed to `quorum.replay`, and saves them as an archive.
+
+    All methods raise QuorumError.
+    """
 
     def __init__(self, bars: Any, book: BookLike | None, build: Callable[[BookLike, Path | None], Book]) -> None:
         """Import the bars under the names that the book gives its instruments. `build` takes a book and an archive."""

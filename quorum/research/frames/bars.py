@@ -57,7 +57,7 @@ def imported(table: pa.Table, instrument: str) -> ImportedBars:
 
 @contextmanager
 def new_archive() -> Iterator[Path]:
-    """Yield a place for an archive, which is deleted unless it is moved. Raises ArchiveError."""
+    """Yield a temporary folder for a new archive, and delete it afterwards unless it was moved. Raises ArchiveError."""
     try:
         RUNS.mkdir(exist_ok=True)
         with TemporaryDirectory(dir=RUNS, prefix=".") as folder:

@@ -22,7 +22,10 @@ UNTRADED = -2
 
 
 class Cells(NamedTuple):
-    """Numbers whose labels are on one clock."""
+    """The values of a user's signal or series, each with its timestamp and instrument.
+
+    The timestamps share a time zone.
+    """
 
     labels: Labels
     places: Ints
@@ -62,7 +65,7 @@ def _bare(symbol: str) -> str:
 
 
 class Reader(NamedTuple):
-    """What is known of the bars' rows. A column without times of its own takes their labels."""
+    """Reads a user's signal, weights or series against the bars. A column without timestamps gets those of the bars."""
 
     bars: Any
     table: pa.Table

@@ -1,4 +1,4 @@
-"""Looks for signs that a finished column was computed from later prices. Only a function can be tested for that."""
+"""Looks for signs of look-ahead in a precomputed signal. Unlike a function, it cannot be rerun on truncated data."""
 
 from __future__ import annotations
 

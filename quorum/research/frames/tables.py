@@ -21,7 +21,7 @@ _CLOSES = "close", "adj_close"
 
 
 class Labels(NamedTuple):
-    """The times under which a frame has its rows, in ns."""
+    """The timestamps of a data frame's rows, in ns."""
 
     utc: Ints
     local: Ints
@@ -87,7 +87,7 @@ def _of_pandas(frame: Any) -> pa.Table:
 
 
 def array_of(column: Any) -> pa.Array:
-    """Return a sequence as an array. `shift().fillna(0)` leaves numbers among booleans, which then all are numbers."""
+    """Convert a sequence to an array. A mix of booleans and numbers, as from `shift().fillna(0)`, becomes numbers."""
     try:
         return pa.array(column, from_pandas=True)
     except (pa.ArrowInvalid, pa.ArrowTypeError):
@@ -130,7 +130,9 @@ def bar_table(bars: Any) -> tuple[pa.Table, dict[str, Ints]]:
 
 
 def column_labels(bars: Any) -> dict[str, str]:
-    """Return what the frames of single symbols call the columns that `bar_table` has in lower case."""
+    """Return the user's original spelling of the column names, such as `Close`, that `bar_table` has put
+    in lower case.
+    """
     labels = (label for frame in _by_symbol(bars).values() for label in getattr(frame, "columns", ()))
     return {label.lower(): label for label in labels if isinstance(label, str)}
 

@@ -24,7 +24,7 @@ from quorum.schemas.events.targets import StrategyFailed
 
 
 class Traded(msgspec.Struct):
-    """All bookings of one order, or those of one instrument and kind that had no order."""
+    """The combined fills of one order, or an instrument's payments of one kind, such as funding."""
 
     order: str
     """The order's id in its replay, or empty."""
@@ -42,7 +42,7 @@ class Traded(msgspec.Struct):
 
 
 class Changed(msgspec.Struct, frozen=True):
-    """An order before and after a step. A side is null if that replay did not trade it."""
+    """One order as it traded in two consecutive replays. Either version is null if that replay did not trade it."""
 
     at: int
     instrument: str
@@ -53,7 +53,7 @@ class Changed(msgspec.Struct, frozen=True):
 
 
 class Account:
-    """The record of one replay."""
+    """The orders, payments and profit of one replay, in a comparison of live trading with its backtest."""
 
     def __init__(self) -> None:
         """Start empty."""

@@ -30,7 +30,7 @@ from quorum.strategies.runtime import live
 
 
 class Link(msgspec.Struct, frozen=True):
-    """One step of the chain."""
+    """One step from a backtest towards its live session, with the change in profit that it causes."""
 
     name: str
     label: str
@@ -44,14 +44,17 @@ class Link(msgspec.Struct, frozen=True):
 
 
 class Part(msgspec.Struct, frozen=True):
-    """One cause of the gap. A negative amount made the session worse than its backtest."""
+    """One cause of the difference in profit between live trading and its backtest. It is negative if live did worse."""
 
     amount: Decimal
     steps: list[Link]
 
 
 class Gap(msgspec.Struct, frozen=True, kw_only=True):
-    """A session against its backtest. Profits are after costs and without deposits; times are in ns."""
+    """The difference between a live session and its backtest, by cause.
+
+    Profits are after costs and exclude deposits. Times are in ns.
+    """
 
     book: str
     currency: str

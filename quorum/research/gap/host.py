@@ -1,6 +1,6 @@
-"""Runs one replay of the chain, from the session's first moment to its last.
+"""Runs one of the replays that lead step by step from a backtest to its live session.
 
-It is a backtest whose settings may change, and whose events may come when, and in the order in which, they came live.
+Unlike in an ordinary backtest, settings may change midway, and events may arrive with their live timing and order.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ LAST_RANK = NEVER
 
 
 class Host(Backtest):
-    """One step's replay. The last step simulates nothing and runs no code: it reads every input from the journal."""
+    """Runs one replay between a backtest and its live session.
+
+    The last one simulates nothing, and uses only live inputs.
+    """
 
     exchange: Venue
     strategy: SessionStrategy

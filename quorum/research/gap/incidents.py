@@ -25,7 +25,7 @@ SAME_PRICE = 1e-6
 
 
 class Incident(msgspec.Struct, frozen=True):
-    """Something that has disturbed the session. Times are in ns, and equal if it has no length."""
+    """A disturbance of a live session, such as downtime. Its start and end are in ns, and equal for a single moment."""
 
     kind: Kind
     start: int
@@ -35,7 +35,7 @@ class Incident(msgspec.Struct, frozen=True):
 
 
 def incidents(session: Session, reference: Frame | None) -> list[Incident]:
-    """Return them in order of time. Missing and revised candles show only against a `reference`."""
+    """List a live session's disturbances by time. Missing or revised candles are found only with `reference` data."""
     downtimes = [Incident("downtime", each.observed_at, each.until) for each in session.journaled(BacklogFound)]
     found = [*downtimes, *_of_orders(session)]
     for name in session.instruments:

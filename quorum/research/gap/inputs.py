@@ -62,7 +62,10 @@ def _before(session: Session, reference: Frame) -> Frame:
 
 
 class Inputs:
-    """The inputs of all steps. Without an archive, the session's own data is the reference."""
+    """The inputs for comparing a live session with its backtest.
+
+    Without an archive, the backtest uses the session's data.
+    """
 
     def __init__(self, session: Session, archive: Place | None) -> None:
         """Read the session's period from the archive. Raises ArchiveError if it has no market data for it."""
@@ -123,7 +126,7 @@ class Inputs:
 
 
 class Delays:
-    """How long the session's desk waited for its clock and for its strategy."""
+    """The delays of clock ticks and of the strategy's responses that a live session had."""
 
     def __init__(self, session: Session) -> None:
         """Index the clock ticks and the strategy's answers."""
@@ -155,7 +158,9 @@ class Delays:
 
 
 class Voters:
-    """The voters of all steps."""
+    """Supplies the models' answers when a live session is compared with its backtest, without calling
+    any paid model.
+    """
 
     def __init__(self, session: Session) -> None:
         """Index the session's questions, and the first verdict on each."""

@@ -1,4 +1,4 @@
-"""Shows a gap: rounded amounts that still add up, and a page with a waterfall and the orders behind each step."""
+"""Shows why live trading differed from its backtest: a table, and a page with a waterfall chart and the orders."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SMALL_CAPITAL = 100
 
 
 class Row(NamedTuple):
-    """A row of the table: a total, a part, or a step of the part above it."""
+    """A row of the table that compares live trading with its backtest: a total, a cause, or a detail of a cause."""
 
     label: str
     amount: Decimal
@@ -52,7 +52,7 @@ def rows(gap: Gap) -> Iterator[Row]:
 
 
 def headline(gap: Gap) -> str:
-    """Return the result in one sentence."""
+    """Return one sentence on how a live session's profit compares with its backtest's."""
     backtest, *parts, live = (row for row in rows(gap) if row.orders is None)
     amount, largest = live.amount - backtest.amount, max(parts, key=lambda row: abs(row.amount))
     if not largest.amount:
@@ -62,7 +62,7 @@ def headline(gap: Gap) -> str:
 
 
 def remarks(gap: Gap) -> Iterator[str]:
-    """Yield what a reader needs to know to judge the amounts."""
+    """Yield the caveats of a comparison between a live session and its backtest."""
     steps = [(step.label, *step.filled) for part in gap.parts.values() for step in part.steps]
     if causes := "; ".join(f"{signed(new - old, 0)} from {label}" for label, old, new in steps if new != old):
         yield f"The backtest filled {steps[0][1]:,} orders and the session {steps[-1][2]:,}: {causes}."
@@ -90,7 +90,7 @@ def _incident(each: Incident) -> str:
 
 
 def traded(side: Traded | None) -> str:
-    """Describe one side of a changed order."""
+    """Describe in words how an order traded in one of two compared replays."""
     if side is None:
         return "nothing"
     paid = f"paid {price(side.cost)}"
@@ -98,7 +98,7 @@ def traded(side: Traded | None) -> str:
 
 
 def write_gap(gap: Gap, path: Path) -> None:
-    """Write the page, which works offline."""
+    """Write the HTML page that compares a live session with its backtest. It works offline."""
     table = list(rows(gap))
     bars = [row for row in table if row.orders is None]
     chart = {

@@ -32,7 +32,10 @@ FRAME_ROWS = 65_536
 
 
 class Step(IntEnum):
-    """A replay in the chain from a backtest to its session. Each takes one more thing from the session."""
+    """The steps from a backtest to its live session.
+
+    Each replaces one more simulated element, such as fees, by the real one.
+    """
 
     BACKTEST = auto()
     DATA = auto()
@@ -71,7 +74,7 @@ Prices come before rejections: a worse price moves a stop, after which the venue
 
 
 class Market(NamedTuple):
-    """Market rows in order of time, with the rank of each among the events of its time."""
+    """Market data sorted by time, with a rank for each row that breaks ties with other events at the same time."""
 
     frame: Frame
     ranks: Ints
@@ -97,7 +100,7 @@ class Market(NamedTuple):
 
 
 class Compared(msgspec.Struct, frozen=True):
-    """Numbers of market events."""
+    """Counts of the market events that live and historical data share, differ on, or have on one side only."""
 
     shared: int
     different: int
@@ -107,12 +110,15 @@ class Compared(msgspec.Struct, frozen=True):
 
 
 def ranked(frame: Frame) -> Market:
-    """Return rows with the rank that they have in a backtest."""
+    """Give market rows the tie-breaking rank that they have in a backtest, among events with the same time."""
     return Market(frame, np.full(len(frame), RANKS["ticks"]))
 
 
 def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
-    """Return the session's rows at the reference's times and in its order. Rows that it lacks keep their times."""
+    """Return live market data with the arrival times and order of the historical data.
+
+    Unmatched rows keep their times.
+    """
     theirs, ours = _twins(live, reference)
     count = len(reference)
     times, places = live.observed_at.copy(), np.full(len(live), count)
@@ -226,7 +232,9 @@ class Session:
 
 
 def live_rank(entry: Event) -> int:
-    """Return a rank that keeps the journal's order, after the events that only a replay has."""
+    """Return a tie-breaking rank that keeps live inputs in their recorded order, after simulated events of the same
+    time.
+    """
     return CLOCK_RANK + entry.seq
 
 

@@ -16,7 +16,10 @@ from quorum.strategies.host.moments import Closed
 
 
 class SessionStrategy:
-    """A `replay.ports.Strategy`. It runs nothing before `continue_with`, or after a failure."""
+    """Runs a book's strategy in a replay of its live session.
+
+    It is idle before `continue_with`, and after a failure.
+    """
 
     def __init__(self, desk: Desk, load: Load) -> None:
         """Load nothing yet."""

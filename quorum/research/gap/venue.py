@@ -46,7 +46,7 @@ class _Queue:
 
 
 class Reports:
-    """What the session's venue reported, looked up by the orders of one replay."""
+    """Looks up the real venue's fills and rejections for the live order that matches a simulated one."""
 
     def __init__(self, session: Session) -> None:
         """Index the reports by order."""
@@ -128,7 +128,10 @@ class Reports:
 
 
 class Venue(SimulatedExchange):
-    """The exchange of one step. Before `Step.ORDER_DELAYS` it is that of any backtest."""
+    """A simulated exchange that adopts a live session's real delays, fees, prices and rejections, step by step.
+
+    Before `Step.ORDER_DELAYS`, it behaves as in any backtest.
+    """
 
     def __init__(self, book: Book, reports: Reports, step: Step) -> None:
         """Start without positions."""

@@ -117,9 +117,10 @@ def observation_space(book: Book) -> spaces.Dict:
 
 
 class Observer:
-    """Watches a desk. It selects texts as for a voter, without asking a model.
+    """Builds the observations of a reinforcement-learning policy: candles, the account, and the news that a model would
+    see.
 
-    Everything but the candles is read from the desk, which has seen no later data.
+    Everything but the candles comes from the trading state, which has seen no later data.
     """
 
     def __init__(self, desk: Desk) -> None:

@@ -26,7 +26,7 @@ class Metric(msgspec.Struct, frozen=True):
 
 
 class Card(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes the model in its folder."""
+    """A model card: which file holds a trained model, what it was trained on, and how it scored."""
 
     file: str
     """Name of the file to serve, relative to the folder."""

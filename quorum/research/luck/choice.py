@@ -1,4 +1,4 @@
-"""A run, and the runs that it was chosen from: all that a verdict needs apart from the log of trials.
+"""Stores the daily returns of a chosen backtest and of its competitors, for the test of luck.
 
 Sweeps and experiments store their choice, so that `quorum explain` can judge it again after more trials. A folder may
 come from anyone; reading it runs no code.
@@ -36,7 +36,7 @@ NO_RESULT = Verdict(finding="unknown", sentence="No run has a result to judge.",
 
 
 class Chosen(msgspec.Struct, frozen=True, kw_only=True):
-    """Contents of `chosen.json`."""
+    """The contents of `chosen.json`, which says which backtest of a sweep or an experiment was the winner."""
 
     row: int
     name: str
@@ -74,7 +74,10 @@ class Choice(NamedTuple):
 
 
 def write_choice(choice: Choice | None, folder: Path) -> None:
-    """Write `RETURNS`, with one line per run and day, and `CHOSEN`. Without a choice, only remove earlier ones."""
+    """Save the competing runs' daily returns and the winner, for later tests of luck.
+
+    Without a winner, delete old files.
+    """
     for name in (CHOSEN, RETURNS):
         (folder / name).unlink(missing_ok=True)
     if choice is None:
@@ -94,7 +97,7 @@ def write_choice(choice: Choice | None, folder: Path) -> None:
 
 
 def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
-    """Return a sweep's first row among all that cover the same days, or None if no run has a daily return."""
+    """Return a sweep's best run and its competitors over the same days, or None if no run has a daily return."""
     best = next(iter(ranked(outcomes)), None)
     if best is None or not best.days:
         return None
@@ -114,7 +117,7 @@ def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
 
 
 def hindsight_caveats(book: Book) -> list[str]:
-    """Return a warning if the book's models may know what happened."""
+    """Return a warning if the book's language models may know the backtest's period from their training data."""
     warning = "A model may remember this period from its training, which looks like skill; see `quorum arena --cutoff`."
     return [warning] if book.asks_outside else []
 

@@ -17,7 +17,7 @@ NORMAL = NormalDist()
 
 
 class Record(NamedTuple):
-    """A track record, as far as the formulas need it."""
+    """The statistics of a series of returns that the tests of a Sharpe ratio need."""
 
     sharpe: float
     periods: float

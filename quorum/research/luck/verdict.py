@@ -207,7 +207,7 @@ def _conclude(own: Floats, growth: float, figures: Figures, subject: str, trials
 
 
 def percent(share: float) -> str:
-    """Format a probability without claiming certainty."""
+    """Format a probability as a percentage. Extremes become "under 0.1 %" or "over 99.9 %", and never 0 or 100."""
     text = f"{100 * share:.{1 if min(share, 1 - share) < 2 * LEVEL else 0}f} %"
     return {"0.0 %": "under 0.1 %", "100.0 %": "over 99.9 %"}.get(text, text)
 
@@ -220,7 +220,7 @@ LIMITS = "None of these tests detects look-ahead, missing costs, or a market tha
 
 
 def explained(verdict: Verdict) -> Iterator[tuple[str, str, str]]:
-    """Yield the name, value and meaning of each figure."""
+    """Yield the name, value and plain meaning of each statistic in a test of luck."""
     f = verdict.figures
     if f is None:
         return

@@ -49,7 +49,9 @@ class Figure(msgspec.Struct, frozen=True):
 
 
 class Edges(msgspec.Struct, frozen=True, kw_only=True):
-    """What the four arms show on one side of the cut-off."""
+    """A model's mean return per vote under each of four variants of the prompt, before or after its
+    training cut-off.
+    """
 
     questions: int
     arms: dict[Arm, Figure]
@@ -66,7 +68,7 @@ class Edges(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClosedBook(msgspec.Struct, frozen=True, kw_only=True):
-    """What a model says about days for which it sees no data."""
+    """How well a model recalls past price moves when its prompt has no market data."""
 
     days: int
     claimed: int
@@ -77,7 +79,10 @@ class ClosedBook(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Finding(msgspec.Struct, frozen=True, kw_only=True):
-    """The measurements of one model. A part is None if it has too few valid answers."""
+    """One model's results in the test of whether it memorized past prices.
+
+    A part is None without enough valid answers.
+    """
 
     model: str
     cutoff: str
@@ -114,7 +119,7 @@ def votes_of(book: Book, plan: Plan, recorded: RecordedVerdicts) -> dict[str, in
 
 
 def measure(plan: Plan, votes: Mapping[str, int]) -> Finding:
-    """Measure a model. `votes` has its valid answers by request id."""
+    """Compute one model's results in the test for memorized prices. `votes` has its valid answers by request id."""
     before, after = _draws(plan.before, votes, seed=0), _draws(plan.after, votes, seed=1)
     memory = masked_drop = None
     if before and after and after.size.all():
@@ -177,7 +182,7 @@ def _figure(draws: Floats, widening: float = 1.0) -> Figure:
 
 
 class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
-    """The source of a model's edge."""
+    """The conclusion on whether a model's edge comes from skill, or from remembering its training data."""
 
     kind: Kind
     sentence: str
@@ -186,7 +191,7 @@ class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def conclude(finding: Finding) -> Conclusion:
-    """Return the conclusion from a model's measurements."""
+    """Decide from a model's test results whether its edge comes from skill or from memorized prices."""
     kind, sentence = _judge(finding)
     return Conclusion(kind=kind, sentence=sentence, cautions=list(_cautions(finding)), finding=finding)
 

@@ -1,4 +1,4 @@
-"""Chooses the questions of a memory test, and builds each in its versions, the arms.
+"""Chooses the questions that test whether a model memorized past prices, and builds each in several variants (arms).
 
 The choice depends on a hash of instrument and time, so a larger sample contains a smaller one and reuses its answers.
 """
@@ -60,7 +60,9 @@ class Move(NamedTuple):
 
 
 class History:
-    """A gateway that abstains, and keeps the questions by instrument."""
+    """A stand-in for the models that always abstains, and collects the questions that a backtest asks,
+    by instrument.
+    """
 
     def __init__(self, book: Book) -> None:
         """Start without questions."""
@@ -122,7 +124,7 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
 
 
 def close_of(request: VerdictRequested) -> float:
-    """Return the last price of a question."""
+    """Return the latest price that a question shows to the model."""
     return next(part.close for part in request.prompt if isinstance(part, PricePart))
 
 
@@ -135,7 +137,7 @@ def _in_order(moves: list[Move]) -> list[Move]:
 
 
 class Design(NamedTuple):
-    """The size of a test. Counts are per model and per side of its cut-off."""
+    """How many questions a test for memorized prices asks, per model, both before and after its training cut-off."""
 
     questions: int
     days: int
@@ -143,7 +145,7 @@ class Design(NamedTuple):
 
 
 class Case(NamedTuple):
-    """One question in all arms."""
+    """One question of the test for memorized prices, in each of its variants, such as with a false name and date."""
 
     move: Move
     decoy: Move
@@ -152,21 +154,21 @@ class Case(NamedTuple):
 
 
 class Day(NamedTuple):
-    """One closed-book question and its repeats."""
+    """A question about a past day's price move that shows the model no data, with its repetitions."""
 
     move: Move
     requests: list[VerdictRequested]
 
 
 class Period(NamedTuple):
-    """The questions on one side of a cut-off, in order of time."""
+    """The test questions dated before a model's training cut-off, or those after it, in order of time."""
 
     cases: list[Case]
     days: list[Day]
 
 
 class Plan(NamedTuple):
-    """All that one model is asked."""
+    """All questions that one model is asked in the test for memorized prices."""
 
     model: str
     cutoff_ns: int
@@ -181,7 +183,10 @@ class Plan(NamedTuple):
 
 
 def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: Design) -> Plan:
-    """Plan a model's test without the moves that span its cut-off. A side with too few has no cases."""
+    """Choose a model's questions for the test for memorized prices, before and after its training cut-off.
+
+    Price moves that span the cut-off are left out. A period with too few moves gets no questions.
+    """
     moves, days = history.moves(design.horizon_min * NS_PER_MIN), history.days()
     if not book.models[model].reads_prompt or book.models[model].kind == "python":
         days = []  # a closed-book question has only words

@@ -36,7 +36,7 @@ def copied(data: dict[str, Any], name: str) -> dict[str, Any]:
 
 
 def settings_of_run(run: Path, folder: Path) -> dict[str, Any]:
-    """Return the shortest settings that give a run's book again, without operators. Raises QuorumError."""
+    """Return the fewest settings that reproduce a run's book, leaving out its operators. Raises QuorumError."""
     book, replayed = open_run(run).book(), Replayed.read(run)
     places = local_places(replayed.archive, run) if replayed else []
     archive = Path(os.path.relpath(places[0], folder.resolve())).as_posix() if places else ""

@@ -20,10 +20,10 @@ from quorum.connectors.store.protocol import S3_PREFIX
 
 
 def with_definitions(data: dict[str, Any], folder: Path, replayed: str = "") -> dict[str, Any]:
-    """Return a book's settings with what its instruments leave to their definitions. Raises QuorumError.
+    """Fill in what a book leaves out about its instruments, such as lot sizes, from its archive. Raises QuorumError.
 
-    `replayed` is an archive that takes the place of the book's own. Its definitions come first, except that an
-    assumption yields to what the book's own archive knows.
+    `replayed` is an archive used in place of the book's own. Its definitions win, unless they are only assumptions and
+    the book's own archive knows better.
     """
     if not any(map(_is_open, _entries(data))):
         return data
@@ -40,7 +40,9 @@ def with_definitions(data: dict[str, Any], folder: Path, replayed: str = "") -> 
 
 
 def defined(data: dict[str, Any], definitions: Mapping[str, Definition]) -> dict[str, Any]:
-    """Return a book's settings with these definitions applied. Its calendars gain the days that they lack."""
+    """Apply instrument definitions to a book's settings, and add trading days that the data has but its
+    calendars lack.
+    """
     instruments, extra_days = [], dict[str, set[str]]()
     for entry in _entries(data):
         definition = definitions.get(str(entry.get("id"))) if _is_open(entry) else None
@@ -94,7 +96,7 @@ def _joined(first: Definition, second: Definition | None) -> Definition:
 
 
 def missing_definitions(data: dict[str, Any], path: Path) -> Iterator[str]:
-    """Yield a warning if the book at `path` has been parted from an archive that may define its instruments.
+    """Yield a warning if a book's archive, which may define its instruments, cannot be found.
 
     It is no error, because a book with open positions must be able to start again.
     """

@@ -60,7 +60,10 @@ def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False)
 
 
 def admit_book(settings: dict[str, Any], path: Path) -> Book:
-    """Build a book whose Python files are about to run: ask about untrusted ones, or withhold the keys. Runs none."""
+    """Build a book, and check that its Python files are trusted, without running them.
+
+    For an untrusted file, ask the user or withhold the secret keys.
+    """
     files: dict[Path, Code] = {}
     book = parse_settings(settings, path, lambda file: files.setdefault(file, named_code(file)))
     admit(files, [each.api_key_env for each in book.models.values()])
@@ -73,13 +76,13 @@ def book_digest(book: Book) -> str:
 
 
 def require_checked(book: Book, path: Path) -> None:
-    """In a job of the server, raise BookError unless this is one of the books that the server has checked for it."""
+    """In a job started by the web server, raise BookError unless the book is exactly one that the server approved."""
     if (job := os.environ.get("QUORUM_JOB")) and book_digest(book) not in job.split():
         raise BookError(f"{path}: its settings changed after the server checked them; read them, then start again")
 
 
 def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
-    """Read a book without running any of its Python files, which may therefore not fit it."""
+    """Read a book without running its Python files, so without checking that they match its settings."""
     return parse_settings(read_settings(path, overrides, archive), path)
 
 
@@ -120,7 +123,7 @@ def written_settings(path: Path) -> dict[str, Any]:
 
 
 def with_instruments(data: dict[str, Any], book: Path) -> dict[str, Any]:
-    """Return a book's settings with the list from the file that it names as its `instruments`, if it does."""
+    """If a book's `instruments` is the name of a file, return its settings with that file's list in its place."""
     if not isinstance(data.get("instruments"), str):
         return data
     file = book.parent / data["instruments"]

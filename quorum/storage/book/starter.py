@@ -126,7 +126,7 @@ def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted) -> str:
 
 
 def shortened(path: Path, text: str) -> dict[Path, str]:
-    """Return the files of a starter book by path: the book, and its instruments if it is too long with them."""
+    """Return a new book's files by path. A long list of instruments is moved into a file of its own."""
     if text.count("\n") <= MAX_LINES:
         return {path: text}
     listed = path.with_suffix(".instruments.yaml")

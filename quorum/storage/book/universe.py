@@ -63,7 +63,9 @@ def with_universe(data: dict[str, Any], folder: Path) -> dict[str, Any]:
 
 
 def without_places(book: Book, data: dict[str, Any]) -> Book:
-    """Return the book of these settings. Raises BookError if its rule reads places that depend on future members."""
+    """Return the book, or raise BookError if its rule uses instruments' indexes, which would reveal future universe
+    members.
+    """
     if not isinstance(rule := book.strategy.rule, str) and (book.has_members or _universes(data)) and rule.reads_places:
         raise BookError(
             f"{rule.file} reads `bar.instrument` or `other`, but an instrument's index in a universe"

@@ -20,7 +20,7 @@ MAX_LATER_LABELS = 31
 
 
 class ColumnsError(Exception):
-    """An answer cannot be used. The text continues a sentence that names the strategy."""
+    """A vectorized strategy has returned something unusable. The message is written to follow the strategy's name."""
 
 
 def label(table: Table, time: int) -> str:
@@ -29,7 +29,10 @@ def label(table: Table, time: int) -> str:
 
 
 def signal_of(returned: Any, table: Table) -> Answer:
-    """Return the positions or the flags of one instrument. Raises ColumnsError."""
+    """Read a vectorized strategy's result as one instrument's positions, or its entry and exit flags.
+
+    Raises ColumnsError.
+    """
     named, times = _named(returned), _times_of(returned, table)
 
     def column(name: str, *, is_flag: bool = False) -> Floats:
@@ -127,7 +130,9 @@ def weights_of(returned: Any, table: Table, shown: Sequence[str]) -> Answer:
 
 
 def looks_like_signals(weights: Answer) -> bool:
-    """Return whether all weights are -1, 0 or 1, and do more than pick one instrument to buy."""
+    """Return whether portfolio weights look like signals passed by mistake: all -1, 0 or 1, and not just one long at a
+    time.
+    """
     values = np.nan_to_num([*weights.values()])
     return bool(np.isin(values, (-1, 0, 1)).all() and ((values < 0).any() or (values.sum(axis=0) > 1).any()))
 
@@ -195,6 +200,6 @@ def _aligned(values: Floats, times: Ints | None, table: Table) -> Floats:
 
 
 def carried(values: Floats) -> Floats:
-    """Return a column in which each NaN is the last number before it, if there is one."""
+    """Forward-fill the NaNs of a column. Leading NaNs stay."""
     filled: Floats = values[np.maximum.accumulate(np.where(np.isnan(values), 0, np.arange(len(values))))]
     return filled

@@ -15,7 +15,10 @@ from quorum.strategies.columns.rows import Table
 
 
 class Arrays(dict[str, np.ndarray]):
-    """A frame without a library: `bars.close` is `bars["close"]`, and `bars.time` is in seconds since 1970."""
+    """A dict of NumPy columns that serves as a data frame: `bars.close` is `bars["close"]`.
+
+    `time` is in seconds since 1970.
+    """
 
     def __getattr__(self, name: str) -> np.ndarray:
         if name not in self:
@@ -35,7 +38,7 @@ def library_of(definition: ColumnsDefinition) -> Any:
 
 
 class Frames:
-    """The arguments that one call can take from a table."""
+    """Builds the data frames and columns that are passed to one call of a vectorized strategy."""
 
     def __init__(self, definition: ColumnsDefinition, table: Table) -> None:
         self._definition, self._table, self._library = definition, table, library_of(definition)

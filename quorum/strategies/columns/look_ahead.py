@@ -20,7 +20,7 @@ _GOLDEN = 0.6180339887498949
 
 
 class Difference(NamedTuple):
-    """A value that changes when the bars end at the row `last`."""
+    """Evidence of look-ahead: a strategy's output that changes when the bars after row `last` are removed."""
 
     row: int
     name: str
@@ -29,7 +29,10 @@ class Difference(NamedTuple):
 
 
 class Truncations:
-    """The answer for a whole table, and its tests. These raise ColumnsError."""
+    """Tests a vectorized strategy for look-ahead, by comparing its output on all bars with that on truncated data.
+
+    Its methods raise ColumnsError.
+    """
 
     def __init__(self, compute: Callable[[Table], Answer], table: Table, cuts: int) -> None:
         """Call the function on all rows. Raises whatever it raises."""

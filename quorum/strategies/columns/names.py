@@ -1,4 +1,4 @@
-"""The names that an answer's columns may have, and those that were probably meant to be one of them."""
+"""The column names that a vectorized strategy may return, and their likely misspellings."""
 
 from __future__ import annotations
 
@@ -36,7 +36,9 @@ _LOOK_ALIKES = (
 
 
 def meant_by(name: str, read: Collection[str], flags: tuple[str, ...]) -> str:
-    """Return what to write for an unknown column, if it resembles one that is not among those `read`."""
+    """Suggest the right name for an unknown column in a strategy's output, unless that name is already among those
+    `read`.
+    """
     for pattern, known, advice in _LOOK_ALIKES:
         if re.fullmatch(pattern, name):
             return "" if any(each in read for each in known) else advice

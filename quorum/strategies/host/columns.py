@@ -1,7 +1,7 @@
-"""Runs a `@columns` function as a rule or as a portfolio. See docs/guides/columns.md.
+"""Runs a vectorized (`@columns`) strategy bar by bar, as a rule or a portfolio. See docs/guides/columns.md.
 
-Its answer to a bar is the last row of a call on the bars so far. A replay works all rows out in one call, tests them,
-and uses each only if the bar that then arrives is the one that it expected.
+The signal for a bar is the last row of a call on all bars so far. For speed, a backtest computes all rows in one call
+and tests them for look-ahead. It uses a row only if the bar that arrives is the one that the row was computed from.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ ALL = -1
 
 
 class Foreseen(NamedTuple):
-    """The tested answer for all bars of a replay."""
+    """A vectorized strategy's signals for a whole backtest, computed in advance and tested for look-ahead."""
 
     table: Table
     answer: Answer
@@ -58,7 +58,7 @@ class Foreseen(NamedTuple):
 
 
 class Columns:
-    """A function over columns, bound to a book."""
+    """Calls one book's vectorized (`@columns`) strategy with that book's bars and settings."""
 
     def __init__(self, rows: Rows, inputs: Inputs, file: str) -> None:
         """Load its library and its files. Raises BookError or TypeError."""
@@ -174,7 +174,7 @@ def _standing(answer: Answer) -> Answer:
 
 
 class SignalRule(Rule):
-    """Follows one instrument's signal."""
+    """A rule that trades one instrument by the signal of a vectorized strategy."""
 
     def __init__(self, holding: Holding, columns: Columns) -> None:
         super().__init__(holding, columns.definition, self._wanted, columns.inputs, columns.file)
@@ -233,7 +233,10 @@ def _after_flags(last: float, *flags: bool) -> float | None:
 
 
 class WeightsPortfolio(Portfolio):
-    """Rebalances at each row that has weights. At its start, it takes the latest ones."""
+    """A portfolio that rebalances at each bar for which a vectorized strategy gives weights.
+
+    It starts with the latest ones.
+    """
 
     def __init__(self, columns: Columns) -> None:
         ids = dict(zip(columns.symbols, columns.inputs.desk.instruments, strict=True))

@@ -32,7 +32,9 @@ _CONSTANT = int, float, str, bytes, tuple, frozenset, range, type, ModuleType, t
 
 
 def declared(arguments: Mapping[str, object]) -> dict[str, Any]:
-    """Return the arguments that are state: a named tuple, and every object that can change."""
+    """Return the parameters of a strategy that hold its state: those whose default is a named tuple or a mutable
+    object.
+    """
     own = {name: each for name, each in arguments.items() if not isinstance(each, Input | Histories)}
     if sum(map(is_record, own.values())) > 1:
         raise TypeError("it has two named tuples as parameters; keep all that state in one")
@@ -40,12 +42,14 @@ def declared(arguments: Mapping[str, object]) -> dict[str, Any]:
 
 
 def has_state(answer: tuple[Any, ...], record: object) -> bool:
-    """Return whether a tuple is the pair of an answer and a new record of the state."""
+    """Return whether a strategy has returned the pair `(position, new state)`, and not only a position."""
     return [type(each) for each in answer[1:]] == [type(record)]
 
 
 def is_alike(one: Any, other: Any) -> bool:
-    """Return whether an edited file declares the same state: a record with the same fields, or an equal object."""
+    """Return whether an edited strategy can keep its saved state: its named tuple has the same fields, or its default
+    is equal.
+    """
     return bool(one._fields == other._fields if is_record(one) and is_record(other) else save(one) == save(other))
 
 
@@ -61,7 +65,10 @@ def save(state: Any) -> Saved:
 
 
 def restored(saved: Saved, default: Any, defined: Mapping[str, object]) -> Any:
-    """Decode a state, with the classes that its file has `defined`. Raises BookError unless this user has saved it."""
+    """Decode a strategy's saved state, using the classes in `defined`.
+
+    Raises BookError if a pickle lacks this user's signature.
+    """
     if not isinstance(saved, bytes):
         return default._make(saved)
     signature, data = saved[:SIGNATURE_BYTES], saved[SIGNATURE_BYTES:]

@@ -36,7 +36,10 @@ def described(error: BaseException) -> str:
 
 
 def for_topic(error: BaseException) -> str:
-    """Return an error for a topic. What a user's code has raised may hold any secret, so only its type is shown."""
+    """Describe an error for publishing on Kafka.
+
+    For the user's own code only its type is given, as a message may hold secrets.
+    """
     raised = error.__context__ if isinstance(error, BookError) and error.__context__ else error
     if line := _line_of(raised):
         return f"{line}{type(raised).__name__}; `quorum strategy check` shows such errors in full"
@@ -64,7 +67,7 @@ def _line_of(error: BaseException) -> str:
 
 
 def printable(text: str) -> str:
-    """Return a user's text as an event may hold it. The address of an object would differ in an audit."""
+    """Clean a user's text for the log, removing memory addresses, which would differ when the run is repeated."""
     return as_name(re.sub(r" at 0x[0-9a-fA-F]+", "", text))
 
 

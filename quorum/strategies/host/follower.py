@@ -55,7 +55,7 @@ class _State(msgspec.Struct):
 
 
 class Follower:
-    """The host of one live book's code."""
+    """Runs a live book's strategy and risk file, against a copy of the book's state that it builds from the journal."""
 
     def __init__(
         self,

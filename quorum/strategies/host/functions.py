@@ -15,7 +15,10 @@ from quorum.strategies.columns.definition import ColumnsDefinition, columns
 
 
 def as_strategy(function: Function) -> Definition:
-    """Return a function with the mark that its first parameters call for. Raises BookError."""
+    """Treat an undecorated function as a `@rule`, `@portfolio` or `@columns`, by its parameters' names.
+
+    Raises BookError.
+    """
     if isinstance(function, Definition):
         return function
     names = tuple(inspect.signature(function).parameters) if inspect.isfunction(function) else ()
@@ -32,7 +35,9 @@ def as_strategy(function: Function) -> Definition:
 
 
 def text_of(strategy: Definition) -> str:
-    """Return a function's text with its mark, followed by the numbers that it reads from outside that text."""
+    """Return a strategy function's source for the log, with its decorator and the values of outside numbers that it
+    uses.
+    """
     try:
         source = dedent(inspect.getsource(strategy.function))
     except (OSError, TypeError):  # it was typed at a prompt, or is a `partial`

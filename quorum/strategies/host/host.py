@@ -18,7 +18,7 @@ from quorum.strategies.host.strategy import Journal, SavedStrategy, StrategyHost
 
 
 class Host:
-    """What a replay, or the process of a live strategy, calls as its desk advances."""
+    """Runs a book's strategy and risk file. A backtest or a live strategy worker calls it as events are processed."""
 
     def __init__(self, desk: Desk, load: Load = load_file, strategy: Definition | None = None) -> None:
         """Run the book's files. `strategy` takes the place of the one that the book names.

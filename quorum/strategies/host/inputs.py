@@ -38,7 +38,9 @@ from quorum.strategies.host.published import Published
 
 
 class Parameters(NamedTuple):
-    """What a strategy asks for, by name, and the length of its bars in s if that is not the book's."""
+    """The values and indicators of a strategy's parameters by name, and its bar length in seconds (0:
+    the book's own).
+    """
 
     values: Mapping[str, object]
     every_s: int = 0
@@ -58,7 +60,7 @@ class Parameters(NamedTuple):
 
 
 class Learned(Struct, array_like=True):
-    """What the inputs remember of one instrument. It consists of numbers, so it is safe to read from anywhere."""
+    """The saved indicator state of one instrument. It holds only numbers, so it is safe to load from any source."""
 
     values: dict[str, bytes]
     published: dict[str, tuple[int, float]]
@@ -73,7 +75,7 @@ class Learned(Struct, array_like=True):
 
 
 class SavedInputs(Struct):
-    """The state of `Inputs`."""
+    """A snapshot of a strategy's indicators, history and external series."""
 
     bar_s: int
     instruments: dict[str, Learned]
@@ -82,7 +84,10 @@ class SavedInputs(Struct):
 
 
 class Inputs:
-    """The inputs of one strategy in one book. Pass each of the `periods` through `rounds` and `update`."""
+    """Keeps one strategy's indicators, history and external series up to date as bars close.
+
+    The caller passes each item of `periods` to `rounds`, and each result of that to `update`.
+    """
 
     def __init__(self, desk: Desk, parameters: Parameters) -> None:
         """Raise TypeError or ValueError if the parameters do not fit the book, or what a formula raises."""

@@ -52,12 +52,12 @@ def has_run(code: Code) -> bool:
 
 
 def is_function(code: Code) -> bool:
-    """Return whether code only stands for a function; see `code_of`."""
+    """Return whether a book's strategy is a function passed from Python, and not a file; see `code_of`."""
     return code.source.startswith(_ONLY_A_RECORD)
 
 
 def code_of(function: Function) -> Code:
-    """Return what stands for a function in a book. The log records its text, but only this process can run it."""
+    """Wrap a Python function as a book's strategy. The log records its source, but only this process can run it."""
     strategy = as_strategy(function)
     code = Code.of(f"{strategy.name.strip('<>')}.py", _ONLY_A_RECORD + text_of(strategy))
     _FUNCTIONS[code] = strategy

@@ -25,7 +25,7 @@ Closed = list[tuple[Holding, Candle]]
 
 
 class Waiting(Struct):
-    """The state of `Moments`, by instrument id."""
+    """A snapshot of the closed bars that wait for other instruments' bars of the same period, by instrument id."""
 
     bars: dict[str, Candle] = {}
     awaited: dict[str, int] = {}
@@ -35,7 +35,7 @@ class Waiting(Struct):
 
 
 class Moments:
-    """Collects closed bars, and hands them on by period."""
+    """Collects the closed bars of all instruments, and passes those of one period to the strategy together."""
 
     def __init__(self, desk: Desk, compared: Iterable[Holding]) -> None:
         """The `compared` instruments are awaited even if their markets close later, or their feeds are slower."""

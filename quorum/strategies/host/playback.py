@@ -22,7 +22,10 @@ from quorum.strategies.host.moments import Closed
 
 
 class Playback:
-    """Its methods yield each bar that the strategy would receive. At that point, `inputs` are as of that bar."""
+    """Computes a strategy's indicators over recorded data, without trading.
+
+    Its methods yield each bar that the strategy would receive, with `inputs` up to date as of that bar.
+    """
 
     def __init__(self, book: Book, parameters: Parameters) -> None:
         """Raise as `Inputs` does."""

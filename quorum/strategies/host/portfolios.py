@@ -41,7 +41,7 @@ class Schedule(Struct):
 
 
 class Portfolio:
-    """A portfolio's function, bound to a book."""
+    """Calls one book's `@portfolio` function on its schedule, and turns the weights into targets."""
 
     def __init__(self, definition: PortfolioDefinition, inputs: Inputs, file: str) -> None:
         desk, self._file = inputs.desk, file

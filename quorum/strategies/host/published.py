@@ -18,7 +18,7 @@ from quorum.strategies.host.errors import printable
 
 
 class Published:
-    """Takes numbers from events, from an archive and from quotes."""
+    """Keeps the latest value of each external series that a strategy reads, from live events, an archive or quotes."""
 
     def __init__(self, desk: Desk, defaults: Mapping[str, float | None]) -> None:
         self._desk, self._defaults = desk, defaults
@@ -73,7 +73,9 @@ class Published:
 
 
 def require_series(graph: Graph, read: Iterable[Input], frame: Frame) -> None:
-    """Raise ArchiveError if an archive's frame lacks a series, or has none for an instrument that would wait for it."""
+    """Raise ArchiveError if a strategy needs an external series that the archive lacks, entirely or for
+    one instrument.
+    """
     needed = np.zeros((len(graph.nodes), len(graph.instruments)), np.bool_)
 
     def need(inputs: Iterable[Input], among: np.ndarray) -> None:

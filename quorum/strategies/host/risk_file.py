@@ -38,7 +38,9 @@ E = TypeVar("E", bound=Event)
 
 
 class Watched(Struct):
-    """What the host remembers for a risk file."""
+    """The saved state of the user's custom risk checks: peak equity, equity at the day's start, and
+    tripped breakers.
+    """
 
     peak: float
     day_start: float
@@ -48,7 +50,7 @@ class Watched(Struct):
 
 
 class RiskFile:
-    """A book's own checks and breakers."""
+    """Runs the pre-trade checks and circuit breakers that the user has written in a book's risk file."""
 
     def __init__(self, desk: Desk, code: Code, defined: Mapping[str, object]) -> None:
         """Take what the file defines. Raises BookError if it has nothing to check."""

@@ -42,7 +42,7 @@ _ORDER = attrgetter("position", "limit", "trigger")
 
 
 class Standing(Struct, gc=False):
-    """One `Want` of the last answer."""
+    """One order request (`Want`) that a rule last returned, with the number of bars until it expires."""
 
     want: Want
     reduces: bool = False
@@ -51,7 +51,7 @@ class Standing(Struct, gc=False):
 
 
 class Memory(Struct):
-    """What the host remembers of a rule's answers for one instrument."""
+    """What a rule last returned for one instrument, kept to supply `last` and to detect changes."""
 
     ending: Ending
     """The desk's, when the rule was last called. So is `filled_at`."""
@@ -72,7 +72,7 @@ class Memory(Struct):
 
 
 class Rule:
-    """A rule, bound to one instrument."""
+    """Calls a user's `@rule` function for one instrument, and turns what it returns into targets."""
 
     def __init__(self, holding: Holding, definition: Definition, function: Function, inputs: Inputs, file: str) -> None:
         self._desk, self._holding, self._inputs, self._definition = inputs.desk, holding, inputs, definition

@@ -1,4 +1,4 @@
-"""What a live strategy has stated, until its journal confirms it.
+"""Keeps a live strategy's target positions until they appear in the book's journal.
 
 Each answer contains every target that the journal has not shown yet. So the newest answer replaces all earlier ones,
 and it depends only on the journal, not on which answers were published, lost or repeated.
@@ -22,7 +22,7 @@ MAX_UNCONFIRMED = 10_000
 
 
 class Statements(Struct):
-    """The targets of one strategy."""
+    """The target positions that a live strategy has sent, kept until the book's journal confirms them."""
 
     newest: dict[str, tuple[int, Target]] = {}
     """By instrument: the journal entry after which its target was stated, and that target."""

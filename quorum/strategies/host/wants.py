@@ -77,7 +77,10 @@ def _contradiction(want: Want) -> str:
 
 
 def leg_of(want: Want, shares: float, *, reduces: bool = False) -> Leg:
-    """Return a checked `Want` as a leg. Its prices are those of so many present `shares`."""
+    """Convert a rule's validated `Want` to one order (leg) of a target.
+
+    Prices are divided by `shares`, the split factor.
+    """
 
     def price(value: float | None) -> float | None:
         # With 14 digits, the error in a float's last digit is not rounded to a whole tick.

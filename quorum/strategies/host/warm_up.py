@@ -1,4 +1,4 @@
-"""Starts a strategy's inputs from the past. The strategy itself is first called on the next bar.
+"""Warms up a strategy's indicators on past data. The strategy itself is first called on the next bar.
 
 The past may span years of bars of many instruments, with their series and dividends. So the operator's machine computes
 the inputs of a live book, and the journal carries the resulting numbers.
@@ -23,7 +23,10 @@ from quorum.strategies.host.playback import Playback
 
 
 def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTaken], now: int) -> SavedInputs:
-    """Return the state of such inputs after data in the latest shares. Raises ValueError if an indicator fails."""
+    """Run a strategy's indicators over split-adjusted past data, and return their state.
+
+    Raises ValueError if one fails.
+    """
     past = Playback(inputs.desk.book, inputs.parameters)
     if inputs.rows and past.inputs.rows:
         past.inputs.rows.most = inputs.rows.most
@@ -43,7 +46,7 @@ def learned(inputs: Inputs, frames: Iterable[Frame], actions: Sequence[ActionTak
 
 
 def in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
-    """Yield all actions but splits, the latest first, with their amounts per share from after all the splits."""
+    """Yield the corporate actions other than splits, newest first, with their amounts adjusted for all later splits."""
     shares: dict[str, float] = {}
     for each in reversed(actions):
         if each.action == "split":
@@ -53,7 +56,10 @@ def in_latest_shares(actions: Sequence[ActionTaken]) -> Iterator[ActionTaken]:
 
 
 def adopt(inputs: Inputs, series: bytes) -> str:
-    """Take what was `learned` for each instrument whose wait that shortens. Return why not, if it does not fit."""
+    """Load warmed-up indicator state for each instrument that then is ready sooner.
+
+    Return an error text if it does not fit.
+    """
     own, trial = inputs.saved(), Inputs(inputs.desk, inputs.parameters)
     try:
         trial.restore(given := unpack(series, SavedInputs))

@@ -45,7 +45,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Player:
-    """Sends orders for a book's first instrument."""
+    """Sends test orders in a book's first instrument to an executor, and waits for its reports."""
 
     def __init__(self, stage: Stage, settings: Settings, on_scenario: Callable[[str], None]) -> None:
         """`on_scenario` is called with the name of each scenario."""

@@ -26,7 +26,7 @@ def play(
     restart: Callable[[], None] | None = None,
     on_scenario: Callable[[str], None] = lambda _: None,
 ) -> Transcript:
-    """Play every scenario, close the stage, and return the orders sent and the answers.
+    """Run every test scenario against an executor, close the test environment, and return the orders and its reports.
 
     The script ends early if the executor does not answer, or writes a record that the sequencer would refuse.
     `restart` stops the executor and starts it again; None skips that scenario. `on_scenario` receives each name.

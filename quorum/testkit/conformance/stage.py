@@ -100,7 +100,7 @@ class Stage(ABC):
 
 
 class KafkaStage(Stage):
-    """A stage on the topics of an unused namespace."""
+    """The environment in which an executor is tested, on the Kafka topics of an unused namespace."""
 
     def __init__(self, kafka: Kafka, book: Book) -> None:
         """Start the book. Raises KafkaError if the namespace is the live one or was used before."""

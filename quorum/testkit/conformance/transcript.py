@@ -36,7 +36,7 @@ class Breach(msgspec.Struct, frozen=True):
 
 
 class Reply(NamedTuple):
-    """A record of `fills`, and when it was read, in ns."""
+    """A report that the tested executor wrote to the topic `fills`, and when it was read, in ns."""
 
     record: Record
     key: bytes
@@ -63,7 +63,7 @@ class Step(NamedTuple):
 
 @dataclass(eq=False)
 class Order:
-    """An order and its answers. One that the contract does not allow leaves its status as it is."""
+    """A test order and the executor's reports on it. A report that breaks the contract does not change its status."""
 
     request: OrderRequested
     scenario: str
@@ -91,7 +91,7 @@ class Order:
 
 
 class Transcript:
-    """What was sent for a book's first instrument, and what was answered, in the order of reading."""
+    """All orders sent in a conformance test and all of the executor's reports, in the order in which they were read."""
 
     def __init__(self, book: Book) -> None:
         self.book, self.has_restarted = book, False

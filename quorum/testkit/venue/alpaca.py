@@ -32,7 +32,7 @@ def _error(code: int, text: str) -> ResponseError:
 
 
 class Alpaca(Dialect):
-    """Both APIs on one host. Market data needs no key."""
+    """Simulates Alpaca's trading API and market data API on one host. Market data needs no key."""
 
     engine: Broker
     ERRORS: ClassVar = error_table(

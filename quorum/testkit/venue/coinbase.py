@@ -47,7 +47,10 @@ def _failure(preview: str, error: str = "") -> ResponseError:
 
 
 class Coinbase(Dialect):
-    """A portfolio with an Ed25519 key. Each request carries a JWT that names its method and path."""
+    """Simulates Coinbase's Advanced Trade API.
+
+    Each request needs a JWT for its method and path, signed with Ed25519.
+    """
 
     secret = base64.b64encode(KEY.private_bytes_raw() + KEY.public_key().public_bytes_raw()).decode()
     ERRORS: ClassVar = {

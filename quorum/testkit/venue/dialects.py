@@ -29,13 +29,13 @@ SIZE = "1000"
 
 
 def error_table(invalid: ResponseError, **others: ResponseError) -> Any:
-    """Return a dialect's `ERRORS`. Refusals that are not named get the answer `invalid`."""
+    """Build a simulated exchange's table of error responses by reason. Reasons left out get the response `invalid`."""
     outages = {"error": 502, "maintenance": 503, "rate_limit": 429}
     return dict.fromkeys(get_args(Why), invalid) | {k: ResponseError(v, b"") for k, v in outages.items()} | others
 
 
 class OneMarket(Dialect):
-    """What the three have in common."""
+    """The common base of the simulated Bybit, OKX and Hyperliquid APIs, which each offer one market."""
 
     def symbols(self, market: Market) -> tuple[str, ...]:
         return (market.base,)
@@ -123,7 +123,7 @@ def _bybit(code: int) -> ResponseError:
 
 
 class Bybit(OneMarket):
-    """A unified account with isolated margin."""
+    """Simulates Bybit's API, for a unified account with isolated margin."""
 
     ERRORS: ClassVar = error_table(
         _bybit(10001), duplicate=_bybit(110072), would_trigger=_bybit(110093), funds=_bybit(110007)
@@ -259,7 +259,7 @@ def _okx(code: int) -> ResponseError:
 
 
 class Okx(OneMarket):
-    """An account in net mode that takes any passphrase. A contract is one coin."""
+    """Simulates OKX's API, for an account in net mode. Any passphrase is accepted, and one contract is one coin."""
 
     ERRORS: ClassVar = error_table(
         _okx(51000), duplicate=_okx(51016), would_trigger=_okx(51280), funds=_okx(51008), error=_okx(51149)
@@ -389,7 +389,7 @@ def _hyperliquid(text: str) -> ResponseError:
 
 
 class Hyperliquid(OneMarket):
-    """A main account with one API wallet, which may sign for either network. Nonces are not checked."""
+    """Simulates Hyperliquid's API, for an account with one API wallet on mainnet or testnet. Nonces are not checked."""
 
     key, secret = "0x" + "aB" * 20, "0x" + "17" * 32
     ERRORS: ClassVar = error_table(

@@ -34,7 +34,10 @@ _REFUSALS: dict[Why, Refusal] = {
 
 
 class DirectVenue(Venue):
-    """A `Venue` that calls an engine. Several may share one engine, as several executors may share an account."""
+    """A venue adapter that calls the test matching engine directly, without HTTP.
+
+    Several adapters may share one engine.
+    """
 
     def __init__(self, engine: Engine, faults: Faults | None = None) -> None:
         self.engine, self.faults = engine, faults or Faults(engine)

@@ -61,7 +61,7 @@ class _Planned(NamedTuple):
 
 
 class Faults:
-    """The faults of one engine. `rates` gives the probability of each, per private request that it applies to."""
+    """Injects failures into requests to the test venue. `rates` gives each fault's probability per private request."""
 
     def __init__(self, engine: Engine, rates: Mapping[Fault, float] | None = None, seed: int = 0) -> None:
         self.engine, self.rates = engine, dict(rates or {})

@@ -47,7 +47,7 @@ MESSAGES: dict[Any, str] = {
 
 
 class Kraken(Dialect):
-    """A key without a nonce window: each request needs a higher nonce than the one before."""
+    """Simulates Kraken's spot API. Each request needs a higher nonce than the one before."""
 
     ERRORS: ClassVar = {why: ResponseError(200, {"error": [text]}) for why, text in MESSAGES.items()}
     _nonce = 0

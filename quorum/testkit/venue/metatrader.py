@@ -43,7 +43,7 @@ FUNCTIONS: dict[str, Call] = {
 
 
 class MetaTrader(Dialect):
-    """A bridge and its terminal. `key` is the token."""
+    """Simulates the MetaTrader bridge and its terminal. `key` is the bridge's access token."""
 
     secret = ""
     margin_mode = 0

@@ -17,7 +17,7 @@ from quorum.testkit.venue.server import Row
 
 
 class Stream(NamedTuple):
-    """One exchange's messages."""
+    """The message formats of one simulated exchange's private WebSocket."""
 
     subscription: str
     """A word of the request that subscribes to fills; empty if connecting is enough."""
@@ -108,7 +108,7 @@ STREAMS = {
 
 
 class Pushes:
-    """Sends an engine's fills to each client that has subscribed. Faults do not strike here."""
+    """Sends the test venue's fills to subscribed WebSocket clients. Injected faults do not affect these messages."""
 
     def __init__(self, engine: Engine, stream: Stream) -> None:
         self.engine, self.stream = engine, stream

@@ -66,7 +66,9 @@ Route = tuple[Call, Callable[[Row], object]]
 
 
 class Dialect(ABC):
-    """An exchange's wire format in front of an engine."""
+    """The base class of a simulated exchange API, which translates HTTP requests into calls of the test matching
+    engine.
+    """
 
     key = "test-key"
     secret = "dGVzdC1zZWNyZXQ="  # noqa: S105 - public; in base64 because Kraken decodes it

@@ -51,7 +51,7 @@ class _Story(NamedTuple):
 
 
 class Stage:
-    """Prices and headlines that follow from a seed, and move on at each `step`."""
+    """A demo market whose prices and headlines are generated from a seed, and advance at each `step`."""
 
     def __init__(self, prices: Mapping[str, Decimal], seed: int = 0, clock: Callable[[], int] = time.time_ns) -> None:
         """`prices` has the first price of each symbol."""
@@ -144,7 +144,7 @@ def playing_market(
 def continued_market(
     books: Sequence[Book], ids: set[str], past: Sequence[EventLog]
 ) -> AbstractContextManager[dict[str, Kind]]:
-    """Play the market of the instruments with these ids, from their last prices in the first log that has them."""
+    """Restart the demo market for these instruments, from their last prices in the first log that has them."""
     instruments = list({each.id: each for book in books for each in book.instruments if each.id in ids}.values())
     bars = [bar for each in past for bar in each.newest_of([(BarClosed, id) for id in ids])]
     prices = {bar.key: bar.close for bar in reversed(bars) if isinstance(bar, BarClosed)}

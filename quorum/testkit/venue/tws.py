@@ -49,7 +49,10 @@ class _Origin(NamedTuple):
 
 
 class Gateway:
-    """IB Gateway in front of an engine. `key` is the account number; an order's `permId` is its number."""
+    """Simulates Interactive Brokers' gateway.
+
+    `key` is the account number, and an order's `permId` is its number in the engine.
+    """
 
     key, secret = "DU1234567", ""
 

@@ -24,7 +24,10 @@ RULE, MODELS = "boost.py", "boost.json"
 
 
 def untrained_rule(out: Path) -> Code:
-    """Return the rule in a folder, or else the template, without models. Raises BookError if it loads none."""
+    """Return a folder's boosted-tree strategy, or else the template, without its trained models.
+
+    Raises BookError if the strategy loads no model files.
+    """
     code = read_source(out / RULE if (out / RULE).exists() else Path(__file__).with_name("rule.py"))
     if MODELS not in code.source:
         raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @columns line, or choose another --out")

@@ -31,7 +31,7 @@ MS_PER_MIN = 60_000
 
 
 class Recipe(NamedTuple):
-    """What examples are made from, and where they are split. Times are in ns."""
+    """The sources of a set of training examples, and the times at which it is split for validation and test, in ns."""
 
     runs: Sequence[Path] = ()
     labeled: Sequence[Path] = ()

@@ -24,7 +24,9 @@ BLOCK_TEXTS = 1024
 
 
 def default_starts(examples: Iterable[Example]) -> tuple[int, int]:
-    """Return the times from which the newest fifth and the newest tenth of the dated examples follow; 0 if none."""
+    """Return the default starts of the validation and test sets: the newest 20 % and 10 % of dated
+    examples; 0 if none.
+    """
     times = sorted(example.at for example in examples if example.at)
     return (times[len(times) * 8 // 10], times[len(times) * 9 // 10]) if times else (0, 0)
 

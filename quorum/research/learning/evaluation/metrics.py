@@ -23,7 +23,7 @@ DIGITS = 4
 
 
 class Drawn(NamedTuple):
-    """A score on the cases as they are, followed by its value in each draw of the bootstrap."""
+    """A score on the original sample, followed by its value in each bootstrap resample."""
 
     values: Floats
     cases: int
@@ -38,7 +38,10 @@ class Drawn(NamedTuple):
 
 
 class Draws:
-    """How often each case occurs in each draw. Blocks keep together the cases whose outcomes overlap."""
+    """Bootstrap resamples, as the count of each example in each.
+
+    Examples with overlapping outcomes are drawn in blocks.
+    """
 
     def __init__(self, cases: int, overlap: float = 0.0) -> None:
         """`overlap` is the mean number of cases that share a price move; 0 if cases are independent."""
@@ -72,7 +75,7 @@ class Draws:
 
 
 def overlap_of(starts: Ints, ends: Ints) -> float:
-    """Return how many of these spans cover the same move, on average."""
+    """Return how many prediction horizons overlap on average, which sets the bootstrap's block length."""
     return len(starts) / effective_size(starts, ends)
 
 

@@ -21,7 +21,7 @@ Table = dict[str, dict[str, Metric]]
 
 
 def draws_of(examples: Sequence[Example]) -> Draws:
-    """Return the draws for examples of one kind, in time order."""
+    """Return bootstrap resamples for test examples of one kind, which must be in time order."""
     if not examples[0].at:
         return Draws(len(examples))
     return Draws(len(examples), overlap_of(*np.array([(each.at, each.until) for each in examples]).T))

@@ -72,7 +72,7 @@ def batches_of(lengths: Sequence[int], settings: Settings) -> list[list[int]]:
 
 
 def best_of(checks: Sequence[Check]) -> Check:
-    """Return the first check with the lowest validation loss."""
+    """Return the first point of a training's learning curve that has the lowest validation loss."""
     return min(checks, key=lambda check: check.validation_loss)
 
 

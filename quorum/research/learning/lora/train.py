@@ -38,7 +38,7 @@ CURVES = "curves.html"
 
 
 class Plan(msgspec.Struct, frozen=True):
-    """What a folder is being trained from. A training resumes only with the same."""
+    """The inputs and settings of a training. An interrupted training resumes only if they are unchanged."""
 
     base: str
     data: str

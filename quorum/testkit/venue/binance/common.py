@@ -60,7 +60,7 @@ COMMON_ERRORS: dict[Any, ResponseError] = {
 
 
 class Binance(Dialect):
-    """The base of both dialects."""
+    """The common base of the simulated Binance spot and futures APIs."""
 
     PREFIX: ClassVar[str]
     TYPES: ClassVar[Mapping[str, tuple[OrderType, bool]]]

@@ -20,7 +20,7 @@ _SUCCESS = {"code": 200, "msg": "success"}
 
 
 class BinanceFutures(Binance):
-    """What `ccxt.binanceusdm` talks to."""
+    """Simulates Binance's USD-M futures API, for clients such as `ccxt.binanceusdm`."""
 
     PREFIX = "/fapi/v1"
     SPAN_HOURS = 7 * 24

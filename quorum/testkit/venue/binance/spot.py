@@ -25,7 +25,7 @@ _BAD_PAIR = (-2010, "The relationship of the prices for the orders is not correc
 
 
 class BinanceSpot(Binance):
-    """What `ccxt.binance` talks to."""
+    """Simulates Binance's spot API, for clients such as `ccxt.binance`."""
 
     PREFIX = "/api/v3"
     SPAN_HOURS = 24

@@ -111,7 +111,7 @@ class Holding:
 
     @property
     def trading(self) -> Holding:
-        """The listing that has this symbol's goal."""
+        """The venue listing to which this symbol's orders are currently routed."""
         return self.listings[self.lead.routed_to]
 
     @property
@@ -239,7 +239,10 @@ class Desk:
         self._derived.clear()
 
     def order_pct(self) -> float:
-        """Return the size of a full position, in percent of equity. An operator can only lower an equal share."""
+        """Return the size of a full position, in percent of equity.
+
+        By default it is an equal share per instrument, which an operator may lower but not raise.
+        """
         if self.book.risk.order_pct and self.limits.order_pct:
             return self.limits.order_pct
         if self._equal_share[0] != self.now:
@@ -266,7 +269,7 @@ class Desk:
         return event
 
     def publish(self, draft: E, id: str = "") -> E:
-        """Like `emit`, for a draft that has its key and its own fields."""
+        """Give a prepared event its id, time and cause, and add it to `events`."""
         self.emitted += 1
         id, now, name = id or derived_id(self.cause, self._author, self.emitted), self.now, self.book.name
         event = replace(draft, id=id, occurred_at=now, observed_at=now, book=name, seq=self.seq, cause=self.cause)
@@ -274,7 +277,7 @@ class Desk:
         return event
 
     def refuse(self, text: str, severity: str = "warning") -> None:
-        """Emit the alert that the present journal entry has no effect."""
+        """Emit an alert that the input being processed, such as a command, is refused."""
         text = text[:MAX_NOTE_CHARS]
         self.emit(AlertRaised, self.book.name, self.cause, severity=severity, text=text, refuses=self.cause)
 
@@ -284,25 +287,25 @@ class Desk:
         self.emit(AlertRaised, key, self.cause, severity=severity, text=text, kind=kind)
 
     def touch(self, holding: Holding) -> None:
-        """Decide on an instrument again at the end of this moment."""
+        """Mark an instrument as changed, so that its orders are reviewed at the next clock tick."""
         self.changed[holding.name], self.due = None, self.now
 
     def touch_all(self) -> None:
-        """Decide on every instrument again at the end of this moment."""
+        """Mark all instruments as changed, so that their orders are reviewed at the next clock tick."""
         self.changed, self.due = dict.fromkeys(self.holdings), self.now
 
     def touch_waiting(self) -> None:
-        """Decide again on the instruments that wait for room."""
+        """Have the entries that wait for capacity under the risk limits reviewed at the next clock tick."""
         if self.waiting:
             self.changed, self.waiting, self.due = self.changed | self.waiting, {}, self.now
 
     def touch_postponed(self) -> None:
-        """Decide again on the instruments that wait for an answer."""
+        """Have the instruments that wait for the strategy's response reviewed at the next clock tick."""
         if self.postponed:
             self.changed, self.postponed, self.due = self.changed | self.postponed, {}, self.now
 
     def wake(self, at: int, holding: Holding | None = None) -> None:
-        """Ask for a clock tick at a later time. Every decision on an instrument states its deadlines again."""
+        """Set a timer for a decision. An instrument's timers must be set again at each of its decisions."""
         if at < (holding.wake_at if holding else NEVER):
             heappush(self.timers, (at, holding.name if holding else ""))
             self.due = min(self.due, at)
@@ -310,7 +313,7 @@ class Desk:
                 holding.wake_at = at
 
     def ring_timers(self) -> None:
-        """Decide again on the instruments whose deadlines have come."""
+        """Mark the instruments whose timers have expired, so that their orders are reviewed."""
         while self.timers and self.timers[0][0] <= self.now:
             if holding := self.holdings.get(heappop(self.timers)[1]):
                 holding.wake_at = NEVER

@@ -121,7 +121,7 @@ class Backtest(Engine):
                 inputs.close()
 
     def foresee(self) -> None:
-        """Let a strategy over columns answer all the data in one call. Raises QuorumError if it looks ahead."""
+        """Compute a vectorized strategy's signals for all data at once. Raises QuorumError if it looks ahead."""
         reader, data = self.strategy.strategy if isinstance(self.strategy, Host) else None, self._data
         if not (reader and reader.columns) or reader.columns.foreseen:
             return

@@ -32,10 +32,10 @@ class Strategy(Protocol):
     due: int
 
     def answer(self, closed: list[tuple[Holding, Candle]], now: int, journal: Callable[[Event], None], /) -> None:
-        """Take the bars of a moment, or none at `due`, and pass any targets to `journal`."""
+        """Run the strategy on bars that closed together (none at a timeout), and pass its targets to `journal`."""
 
     def follow(self, entry: Event, events: Sequence[Event], /) -> Iterable[Event]:
-        """Take a journal entry other than market data, and the desk's events. Return the inputs to journal next."""
+        """Tell the user's code of an input such as a fill. Return its warnings and risk-check results, to be logged."""
 
     def snapshot(self) -> bytes:
         """Return the encoded state."""
@@ -53,11 +53,11 @@ class Exchange(Protocol):
 
     @property
     def lacking_data(self) -> dict[str, object]:
-        """Where it lacked market data or kept orders waiting, as facts of a run."""
+        """Where the simulation lacked market data or had to delay orders, for the run's warnings."""
 
     @property
     def doubt(self) -> float:
-        """What all fills so far would have cost more at their pessimistic prices."""
+        """How much more all fills would have cost under pessimistic assumptions about their prices."""
 
     def submit(self, order: OrderRequested) -> list[Event]:
         """Place an order and return the resulting events."""

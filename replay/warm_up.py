@@ -133,7 +133,7 @@ class Past:
         return confirmed(self._whole.corporate_actions() if self._whole else (), self._end)
 
     def vet_texts(self, desk: Desk) -> list[Event]:
-        """Let a warm desk vet the earlier texts, and return each with the decisions on it. None causes a question.
+        """Pass the news from before the start through the filters, without asking models. Return the decisions.
 
         A claim of a crash is checked against the last close before the start.
         """

@@ -33,5 +33,5 @@ class Candle(Struct, gc=False):
     volume: float
 
     def of_shares(self, n: float) -> Candle:
-        """Return this bar for a unit of `n` shares."""
+        """Return this bar adjusted for a split: prices times `n`, and volume divided by `n`."""
         return Candle(self.start, self.end, self.open * n, self.high * n, self.low * n, self.close * n, self.volume / n)

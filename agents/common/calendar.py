@@ -72,7 +72,7 @@ class Calendar:
 
     @_remembered
     def span_of_bar(self, start: int, end: int, length: int) -> tuple[int, int]:
-        """Return the `trading_span` of one bar."""
+        """Return when trading began and ended within one bar, in ns; see `trading_span`."""
         opens, closes = self.trading_span(*np.array([[start], [end], [length]]))
         return opens.item(), closes.item()
 
@@ -120,18 +120,18 @@ class SessionClock(Clock):
         self._sessions = np.stack([opens, closes - opens, self._totals - counts, counts], axis=1)
 
     def age(self, since: int, now: int) -> int:
-        """See `Clock.age`."""
+        """Return how long the market was open between two times, in ns."""
         return self._elapsed(now) - self._elapsed(since)
 
     @_remembered
     def after(self, at: int, duration: int) -> int:
-        """See `Clock.after`."""
+        """Return the time at which the market will have been open for `duration` ns since `at`."""
         total = self._elapsed(at) + duration
         opens, length, before, counts = self._sessions[_first_after(self._totals, total - 1)].tolist()
         return max(at, int(opens - (before - total) * length // counts))
 
     def minutes(self, times: Ints) -> Ints:
-        """See `Clock.minutes`."""
+        """Return the whole minutes that the market was open from 1970 to each of these times."""
         rows = self._sessions.take(self._closes.searchsorted(times, "right"), axis=0, mode="clip")
         opens, length, before, counts = rows.T // NS_PER_MIN
         minutes: Ints = before + np.maximum(0, times // NS_PER_MIN - opens) * counts // length

@@ -48,7 +48,7 @@ class Rates:
         """The foreign instruments whose long positions are paid for with exchanged cash."""
 
     def financed(self, index: int, position: Position) -> Decimal:
-        """Return a foreign position's cost if no cash was exchanged for it, else 0. A short's proceeds stay abroad."""
+        """Return the part of a foreign position's cost that was borrowed in its currency, and not converted."""
         return ZERO if index in self.bought_outright and position.quantity > ZERO else position.cost
 
     def currency(self, index: int) -> str:

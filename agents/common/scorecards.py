@@ -72,7 +72,7 @@ class Scorecards(msgspec.Struct):
             tally.losses_pct += abs(outcome.return_pct)
 
     def close(self, now: int) -> list[PredictionsScored]:
-        """Remove the tallies whose period has ended, and return them as drafts of events."""
+        """Remove the prediction totals of finished weeks, and return them as events to publish."""
         ended = sorted(cell for cell in self.tallies if cell[0] <= now)[:MAX_AT_ONCE]
         drafts = [_draft(cell, self.tallies.pop(cell)) for cell in ended]
         self.due = min((cell[0] for cell in self.tallies), default=NEVER)

@@ -118,20 +118,23 @@ class Order(Struct, eq=False):
     """The series in which the venue may have an order with its next `unlogged_id`."""
 
     def series(self, sender: int = 0) -> str:
-        """Return how the ids begin that a sender uses without the log. 0 is the executor that has placed the entry."""
+        """Return the prefix of the client ids for this stop when it is placed during an outage of the log.
+
+        Each executor (`sender`) has its own prefix. 0 stands for the executor that placed the entry.
+        """
         first, own = (derived_id(self.request.id, "unlogged", each) for each in (0, sender))
         return first[:_SENDER_AT] + own[_SENDER_AT:_NUMBER_AT]
 
     def unlogged_id(self, book: str, series: str) -> str:
-        """Return the next client order id of a series."""
+        """Return the next unused client id with this prefix, for a stop placed during an outage of the log."""
         return sealed(book, f"{series}{self.unlogged.get(series, 0):06x}")
 
     def attached_id(self, book: str) -> str:
-        """Return the client order id under which it is attached to its entry."""
+        """Return the client order id that this stop has when it is sent attached to its entry order."""
         return sealed(book, derived_id(self.request.id, "attached", 0))
 
     def is_unlogged(self, name: str) -> bool:
-        """Return whether a client order id is in one of its series."""
+        """Return whether a client order id is one that this stop would get during an outage of the log."""
         return self.role == "stop" and name.startswith(self.series()[:_SENDER_AT])
 
     @property
@@ -141,7 +144,7 @@ class Order(Struct, eq=False):
 
     @property
     def is_wanted(self) -> bool:
-        """Whether the desk still wants it."""
+        """Whether the order has neither ended nor been marked for canceling."""
         return not (self.is_ended or self.cancel_reason)
 
     @property
@@ -219,12 +222,12 @@ class Placed(Struct, eq=False):
 
     @property
     def is_unseen(self) -> bool:
-        """Whether it got no answer, and a lookup has not found it."""
+        """Whether the order was sent, but the venue has not replied and a lookup has not found it."""
         return self.status == "sent" and self.found_at > self.changed_at
 
     @property
     def may_be_lost(self) -> bool:
-        """Whether it is a stop that is unseen."""
+        """Whether this is a stop that was sent, but that the venue has neither confirmed nor shown."""
         return self.placement.order_type == "stop" and self.is_unseen
 
     @property
@@ -239,7 +242,7 @@ class Placed(Struct, eq=False):
 
     @property
     def is_fallback(self) -> bool:
-        """Whether it rests for a triggered stop until a market order gets through."""
+        """Whether this stop protects the position while the market order that should close it keeps failing."""
         return self.order.is_triggered and self.placement.order_type == "stop"
 
     @property
@@ -393,7 +396,7 @@ class InstrumentState(Struct):
     """The venue's id of the `blocker` for which an alert has been raised."""
 
     def placed(self, order: Order) -> list[Placed]:
-        """Return the live placements of an order."""
+        """Return the unfinished venue orders that carry out one of the book's orders."""
         return [placed for placed in self.live.values() if placed.order is order]
 
     def known(self, placement: str) -> Placed | None:
@@ -401,34 +404,34 @@ class InstrumentState(Struct):
         return self.live.get(placement) or self.past.get(placement)
 
     def unlisted(self, placed: Placed) -> Decimal:
-        """Return what a placement has filled beyond its trades, counting those that wait behind an unknown one."""
+        """Return the quantity that the venue reports as filled, but whose trades it has not yet listed."""
         waiting = (seen.trade for seen in self.unbooked.values() if seen.trade.venue_order in placed.venue_orders)
         return max(placed.reported - placed.booked - total(trade.quantity for trade in waiting), ZERO)
 
     def doubt(self) -> None:
-        """Have the trades read before anything relies on the position."""
+        """Mark the position as possibly out of date, so that the venue's trades are read before it is used."""
         self.is_stale, self.is_counted, self.trades_at = True, False, 0
 
     def count_again(self) -> None:
-        """Have the shares counted before anything acts on the position."""
+        """Require a fresh share count from the broker before any order acts on the position."""
         if self.count == "agrees":
             self.count = "due"
 
     def seek(self) -> None:
-        """Have unlogged stops looked up, in each stop order's first series and in every other that has been seen."""
+        """Schedule lookups for stops that any executor may have placed during an outage of the log."""
         for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_unlogged_stops):
             seen = map(series_of, filter(stop.is_unlogged, (*self.client_ids.values(), *self.unrecorded)))
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged, *seen)))
 
     def pass_over(self, book: str, placed: Placed) -> None:
-        """Count an unlogged stop's id as used up if it is the next one, and with it the known ones that follow."""
+        """Advance the counter of unlogged stop ids past this order, and past known orders that follow it."""
         stop, series = placed.order, series_of(placed.placement.id)
         if stop.is_unlogged(series) and placed.placement.id == stop.unlogged_id(book, series):
             while self.known(stop.unlogged_id(book, series)):
                 stop.unlogged[series] = stop.unlogged.get(series, 0) + 1
 
     def unsought(self) -> list[Order]:
-        """Return the stop orders to look up now. Before its entry has filled, none has been placed."""
+        """Return the stops to search for at the venue, because they may have been placed without being logged."""
         stops = (order for order in (*self.orders.values(), *self.bygone) if order.unsought)
         return [s for s in stops if s.lot in self.lots or s.placements or s.is_ended or not s.request.protects]
 
@@ -474,7 +477,7 @@ class InstrumentState(Struct):
 
     @property
     def blocker(self) -> OrderReport | None:
-        """An order of the owner's that keeps out the position's stop and exit: it opposes them, or locks its shares."""
+        """An order of the account's owner that blocks our stop and exit, by opposing them or locking shares."""
         if not (self.foreign and self.position and self.market.is_one_sided):
             return None
         opposed = (order for order in self.foreign if (order.side == "buy") == (self.position > ZERO))
@@ -508,12 +511,15 @@ class InstrumentState(Struct):
 
     @property
     def may_repeat_stop(self) -> bool:
-        """Whether a second stop for the same entry could trade nothing but that entry's position."""
+        """Whether a duplicate stop would be harmless, because it could close only its own entry's position."""
         return len(self.lots) == 1 and (self.is_guarded if self.market.has_reduce_only else self.takes_unlogged_stops)
 
     @property
     def takes_unlogged_stops(self) -> bool:
-        """Whether a stop too many could neither open a position nor trade more than dust of the owner's."""
+        """Whether stops may be placed during an outage of the log.
+
+        That requires that a duplicate stop could neither open a position nor sell the account owner's other holdings.
+        """
         market = self.market
         is_owners = abs(self.other) >= max(market.lot_size, market.min_quantity)
         if market.kind == "spot" and self.last_price:  # fees in the coin leave dust after every round trip
@@ -529,7 +535,10 @@ class InstrumentState(Struct):
 
     @property
     def may_close(self) -> bool:
-        """Whether a closing order cannot open a position. Trades alone do not prove it: IB forgets them at midnight."""
+        """Whether the position is known well enough that a closing order cannot open an opposite one.
+
+        The trade history alone does not prove that, because Interactive Brokers clears it at midnight.
+        """
         is_held = self.is_confirmed or self.market.kind == "spot"
         is_known = (self.is_counted or not self.is_stale) and not self.unbooked
         return self.is_guarded or (is_held and is_known and not self.has_unknown_closer)
@@ -645,7 +654,7 @@ class State(Struct):
         return inst is not None and not inst.is_reachable
 
     def times_put_off(self, call: type, name: str) -> int:
-        """Return a call's failures in a row if the venue has last put it off, otherwise 0."""
+        """Return how often in a row a call has failed, if the last cause was a rate limit or a busy venue; else 0."""
         backoff = self.backoffs.get((call, name))
         return backoff.failures if backoff and backoff.put_off_at else 0
 

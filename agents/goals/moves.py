@@ -50,13 +50,13 @@ class OpenPosition(NamedTuple):
     """Measures the instrument's trading time."""
 
     def memory(self, setting: str) -> ExitMemory:
-        """Return what the exit with this setting remembers. Raises KeyError if there is no such exit."""
+        """Return the stored values of the exit rule that this setting controls. Raises KeyError if there is none."""
         if setting not in EXITS:
             raise KeyError(f"{setting} is not the setting of an exit")
         return self.position.memories.setdefault(setting, ExitMemory())
 
     def atrs(self, count: float) -> Decimal:
-        """Return a distance in whole ticks, at least one, with the sign of `count`."""
+        """Convert `count` average true ranges to a signed price distance of at least one whole tick."""
         distance = to_tick(exact(abs(count)) * self.position.atr, self.instrument.tick_size)
         return -distance if count < 0 else distance
 

@@ -66,23 +66,26 @@ class Limit:
         self.desk, self.name, self.value, self.text = desk, name, value, figure(value)
 
     def most(self, equity: Decimal) -> Decimal:
-        """Return the largest sum that is allowed."""
+        """Return the total usage that this risk limit allows at the given equity."""
         return equity * self.value / 100
 
     def rate(self, exposure: Exposure, side: int) -> Decimal:
-        """Return what a unit of notional on a side adds to the sum."""
+        """Return how much of this risk limit one unit of long or short notional uses."""
         return ONE
 
     def uses(self, exposure: Exposure) -> Decimal:
-        """Return an instrument's part of the sum."""
+        """Return how much of this risk limit an instrument's position and open entries use."""
         return self.keeps(exposure, 1 if exposure.long > exposure.short else -1)
 
     def keeps(self, exposure: Exposure, side: int) -> Decimal:
-        """Return what an entry on a side adds to. The other side does not count, because it is closed first."""
+        """Return how much of this risk limit an instrument already uses in a new entry's direction.
+
+        An opposite position does not count, because it is closed first.
+        """
         return self.rate(exposure, side) * exposure.on(side)
 
     def shown(self, total: Decimal, equity: Decimal) -> Decimal | None:
-        """Return a sum in the unit of the setting, for the log; None if it cannot be put that way."""
+        """Convert this limit's usage to the unit of its setting, for the log; None if that is impossible."""
         return total * 100 / equity if equity else None
 
 

@@ -63,7 +63,7 @@ class Room:
         return self._totals[limit] - self._used[limit].get(name, ZERO)
 
     def bounds(self, exposure: Exposure, side: int) -> Iterator[tuple[Limit, Decimal, Decimal, Decimal]]:
-        """Yield the limits on an entry: each with the notional that it leaves, the sum so far, and the entry's rate."""
+        """Yield each risk limit on an entry, with the notional left, the usage so far, and the usage per unit."""
         for limit in self.limits:
             if (rate := limit.rate(exposure, side)) > ZERO:
                 used = self.others(limit, exposure.holding.name) + limit.keeps(exposure, side)
@@ -104,7 +104,7 @@ class Room:
         return lacking, {key: asks[key] - lacking * need for key, need in needs.items()}
 
     def oldest_reduction(self, limit: Limit) -> list[tuple[int, str]]:
-        """Return the two oldest exits at the market and cancels of entries that free room: times and instruments."""
+        """Return the times and instruments of the two oldest pending exits or cancels that will free this limit."""
         found: dict[str, int] = {}
         for name, used in self._used[limit].items():
             for order in self.desk.holdings[name].orders.working.values() if used > ZERO else ():

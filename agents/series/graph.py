@@ -157,7 +157,7 @@ class Graph:
         return self.timeframes.index(every_s or bar_s)
 
     def add(self, node: Node, identity: object = None) -> Input:
-        """Add a node unless an equal one exists. By default, nodes are equal if they compute the same."""
+        """Add an indicator to the graph, unless an identical computation is already there."""
         if identity is None:
             arguments = [self._identity(each) for each in node.arguments]
             identity = node.function and node.function.__module__, self.timeframes[node.timeframe], arguments
@@ -179,7 +179,7 @@ class Graph:
         return self.keys[argument.node], self.instruments[k] if k >= 0 else k
 
     def argument(self, name: str, value: object, timeframe: int) -> Input | Constants | float:
-        """Add the nodes of a series and return its input. A setting is returned as it is."""
+        """Add an argument's indicators to the graph, and return a reference to them. A constant is unchanged."""
         if isinstance(value, Series):
             return self._input(name, value, timeframe)
         if isinstance(value, Constants):
@@ -191,7 +191,7 @@ class Graph:
         return value
 
     def number(self, name: str, value: object, timeframe: int) -> Input:
-        """Like `argument`, for a series that must consist of single numbers."""
+        """Add a series to the graph. Raises TypeError unless it has a single number per bar."""
         found = self.argument(name, value, timeframe)
         if not isinstance(found, Input) or not self.is_number(found):
             raise TypeError(f"`{name}` must be a series of single numbers, such as `close` or `macd().line`")

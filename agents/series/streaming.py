@@ -46,7 +46,7 @@ class Indicators:
         ]
 
     def update(self, bars: Bars) -> None:
-        """Take in bars that close together: node after node, so that each finds the inputs of all instruments ready."""
+        """Update all indicators with bars that close together, finishing each for all instruments before the next."""
         by_timeframe, count = [bars], len(self.graph.timeframes)
         if count > 1:
             by_timeframe = [[] for _ in range(count)]
@@ -72,11 +72,11 @@ class Indicators:
                 self.is_ready[slot] = False
 
     def slot(self, series: Input, k: int) -> int:
-        """Return where `values` has a series for the `k`-th instrument, or for the one that the series names."""
+        """Return the index in `values` of a series, for instrument `k` unless the series names its own."""
         return series.node * len(self._order) + (series.instrument if series.instrument >= 0 else k)
 
     def slots(self, series: Input) -> list[int]:
-        """Return a series' `slot` for each instrument."""
+        """Return the index in `values` of a series, for each instrument."""
         first, count = self.slot(series, 0), len(self._order)
         return [first] * count if series.instrument >= 0 else [*range(first, first + count)]
 
@@ -85,7 +85,7 @@ class Indicators:
         return all(has_value(self.values[self.slot(each, k)]) for each in arguments if type(each) is Input)
 
     def ready_among(self, arguments: Iterable[object], indexes: list[int]) -> list[int]:
-        """Return those of some instruments for which the arguments `are_ready`."""
+        """Return those of some instruments for which all indicators among the arguments have warmed up."""
         for slots in (self.slots(each) for each in arguments if type(each) is Input):
             indexes = [k for k in indexes if has_value(self.values[slots[k]])]
         return indexes
@@ -96,7 +96,7 @@ class Indicators:
         return len(self.values) - 1
 
     def place(self, argument: object, k: int) -> int | slice:
-        """Return where `values` has an argument."""
+        """Return the index, or the slice, at which `values` holds an argument."""
         if type(argument) is not Input:
             return self.constant(argument)
         if argument.instrument == ALL:

@@ -62,7 +62,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
     """Answered rounds that it needs to make up for its recent misses."""
 
     def add(self, results: Sequence[Outcome], weight: float) -> float:
-        """Count a round's results. Return the outcomes added: none unless the candidate took a side on a move."""
+        """Add one round of a trial model's predictions. Return their weight; HOLDs and flat prices have none."""
         called = [each for each in results if each.side and each.move]
         share = weight / len(results)
         gain = share * sum([each.side * each.move for each in called], WHOLE)
@@ -75,7 +75,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         return added
 
     def compare(self, results: Sequence[Outcome], weight: float) -> None:
-        """Count how the candidate did against the incumbent in a round."""
+        """Add one round to the comparison of a trial model with the model that it would replace."""
         lead = (
             weight * sum([each.side * each.move - each.incumbent_gain for each in results], WHOLE) / (2 * len(results))
         )
@@ -83,7 +83,7 @@ class TrackRecord(msgspec.Struct, kw_only=True):
         self.lag = max(0.0, self.lag - lead)
 
     def attend(self, *, has_answered: bool) -> None:
-        """Count a round in which either model answered. An outage that silences both is not the candidate's fault."""
+        """Record whether a trial model answered. Call it only if that model or its rival did, to excuse outages."""
         self.rounds += 1
         self.missed += not has_answered
         self.missed_in_a_row = 0 if has_answered else self.missed_in_a_row + 1

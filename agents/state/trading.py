@@ -310,7 +310,7 @@ class SizedLeg(Struct):
 
     @property
     def key(self) -> LegKey:
-        """What identifies it when its target is stated again."""
+        """The side, size and prices by which this wanted order is recognized in the strategy's next target."""
         return self.side, self.size, self.limit, self.trigger
 
 
@@ -351,12 +351,12 @@ class Goal(Struct):
 
     @property
     def request(self) -> str:
-        """Id of the operator's request that it comes from; empty for other authors."""
+        """Id of the operator's request if this is a manual trade, and otherwise empty."""
         return self.cause if self.author == "operator" else ""
 
     @property
     def entries(self) -> list[SizedLeg]:
-        """`now` and `adds`, smallest first."""
+        """The wanted entries, smallest first: the one at the market, then those that wait for a price."""
         return [self.now, *self.adds] if self.now else self.adds
 
 
@@ -525,7 +525,7 @@ class Terms(Struct, frozen=True, gc=False):
     take_profit: Trigger | None = None
 
     def is_entry(self, side: int, limit: Decimal | None, trigger: Decimal | None) -> bool:
-        """Return whether these are the terms of such an entry, whatever its levels."""
+        """Return whether this is an entry with this side, limit and trigger, ignoring its stop and take-profit."""
         return (self.role, self.side, self.limit, self.trigger) == ("entry", side, limit, trigger)
 
 
@@ -600,7 +600,7 @@ class Orders(Struct):
     backoffs: dict[Refused, Backoff] = {}
 
     def has_sibling(self, ended: Order) -> bool:
-        """Return whether the lot of a stop or a take-profit that has ended has another one."""
+        """Return whether another stop or take-profit still protects the same entry as the one that has ended."""
         return any(x.protects == ended.protects and x.terms.role == ended.terms.role for x in self.protective.values())
 
 

@@ -198,7 +198,7 @@ class Voting(msgspec.Struct, kw_only=True):
 
     @property
     def due(self) -> int:
-        """Time of the next clock tick that one of them needs."""
+        """The time of the earliest timer of any part of the voting, in ns."""
         return min(
             self.questions.due,
             self.documents.due,

@@ -27,7 +27,7 @@ class Page(Part):
         self._event_log, self._access, self._listener, self._show = event_log, access, listener, show
 
     def turns(self) -> Turns:
-        """Serve. Raises LogError if the books can no longer be followed, so that a new part reads them again."""
+        """Run the web server. Raises LogError if the books' log can no longer be read, to force a restart."""
         sources = Sources(event_log=self._event_log)
         server = server_of(create_app(sources, self._access), self._access)
         with self._listener.dup() as listener, asyncio.Runner() as runner:

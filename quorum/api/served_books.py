@@ -199,7 +199,7 @@ class Sources:
             raise ArchiveError(str(error).replace(str(source.folder), id)) from None
 
     async def until(self, is_done: Callable[[], object], timeout_s: float) -> bool:
-        """Wait until a change of something live makes a condition true, and return whether it is."""
+        """Wait for a condition, checking it whenever a live book changes. Return whether it came true."""
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not is_done():

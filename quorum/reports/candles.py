@@ -40,13 +40,13 @@ class Shares(msgspec.Struct, frozen=True):
 
     @classmethod
     def of(cls, actions: Iterable[ActionApplied], instrument: str, at: int) -> Shares:
-        """Count in the shares of a time."""
+        """Return a converter of prices to the shares that existed at a given time, allowing for splits."""
         own = (each for each in actions if each.key == instrument and each.action == "split")
         splits = [(each.observed_at, each.new_shares / each.old_shares) for each in own]
         return cls(splits, prod(ratio for since, ratio in splits if since < at))
 
     def factor(self, at: int | Ints) -> Floats:
-        """Return what the prices of these times are multiplied by."""
+        """Return the split factor by which the price at each of these times must be multiplied."""
         return np.asarray(prod(np.where(at > since, ratio, 1.0) for since, ratio in self.splits) / self.unit)
 
 

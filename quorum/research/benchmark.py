@@ -40,7 +40,7 @@ class Growth(NamedTuple):
         return cls(name, np.append(UNDATED, days.dates)[days.first :], np.append(1.0, 1 + returns).cumprod())
 
     def redated(self, labels: Ints, dates: Ints) -> Growth:
-        """Move values that have the `labels` of a run's weeks or months to the `dates` on which those closed."""
+        """Re-date weekly or monthly values from their bars' `labels` to the `dates` on which those bars closed."""
         if np.array_equal(labels, dates):
             return self
         labels, dates = np.append(UNDATED, labels), np.append(UNDATED, dates)
@@ -51,7 +51,7 @@ class Growth(NamedTuple):
         return Growth(self.name, dates[labels.searchsorted(self.dates[is_label])], self.values[is_label])
 
     def starting_with(self, other: Growth) -> Growth:
-        """Take an unknown start from the other investment, if their first two returns have the same dates."""
+        """Fill in an unknown start date from the other series, if their first two returns have the same dates."""
         if self.dates[0] == UNDATED and np.array_equal(self.dates[1:3], other.dates[1:3]):
             return self._replace(dates=np.append(other.dates[0], self.dates[1:]))
         return self if self.dates[0] != UNDATED else self._replace(dates=self.dates[1:], values=self.values[1:])

@@ -163,7 +163,7 @@ class Metrics(Table):
 
     @classmethod
     def beside(cls, names: Iterable[str], **columns: Mapping[str, float | None]) -> Metrics:
-        """Return these metrics of each column."""
+        """Build a table of the named metrics, with one column for each keyword's dict of values."""
         return cls(arrow_table({"metric": (TEXT, str)} | {key: (AMOUNT, x.get) for key, x in columns.items()}, names))
 
     def __getitem__(self, key: str | slice) -> Any:

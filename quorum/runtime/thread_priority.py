@@ -24,7 +24,7 @@ class Priority:
 
     @contextmanager
     def urgent(self) -> Iterator[None]:
-        """Go first within the block."""
+        """Mark a block as urgent, so that other threads pause in `give_way` until it ends."""
         self._free.clear()
         try:
             yield

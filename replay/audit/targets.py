@@ -83,7 +83,7 @@ class JournaledAnswers:
         self.due = self._next_time()
 
     def answer(self, _closed: object, now: int, journal: Callable[[Event], None]) -> None:
-        """Journal the answers whose turn it is."""
+        """Feed back the strategy's logged outputs that are due by now."""
         while self._next_time() <= now and (answer := self._take(now)):
             journal(answer)
         if self.due <= now:
@@ -124,7 +124,7 @@ class CheckingFollower(Follower):
         super().__init__(name, book, code.load)
 
     def feed(self, entries: Iterable[Event]) -> None:
-        """Raise DivergedError at an answer that the code does not give. Unlike a live host, survive no error."""
+        """Run the strategy on journal entries. Raises DivergedError if its output differs from the log's."""
         for entry in entries:
             if not self.has_ended:
                 self._follow(entry)

@@ -138,7 +138,7 @@ class ModelQueue:
         return self._pause_s() > 0 or len(self._is_crowded) >= (1 if is_later else self.allowed)
 
     def ended(self, request: VerdictRequested, verdict: Verdict) -> bool:
-        """Learn from a verdict. Return whether it is final; if not, its question is in the queue again."""
+        """Record how a model call ended. Return whether that is final; if not, the question is queued again."""
         with self._changed:
             self._changed.notify(2)
             was_crowded = self._is_crowded.pop(request.id)

@@ -91,7 +91,7 @@ class Collector:
             return failed(request, "not_recorded", 0)
 
     def possible_second_rounds(self) -> Iterator[VerdictRequested]:
-        """Yield a stand-in for each request that may follow the missing first answers, with reasons of full length."""
+        """Yield dummy requests for each second round of voting that might follow, to estimate its maximum cost."""
         book, reasons = self._book, "x" * REASON_CHARS
         hearers = book.hearers(
             [name for name in book.asked if name != book.analysts.screen or name in book.analysts.models]

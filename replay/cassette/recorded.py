@@ -169,7 +169,7 @@ class RepeatedVerdicts(RecordedVerdicts):
         """Verdicts that overtook one to an earlier request, by request."""
 
     def find(self, request: VerdictRequested, parameters: str = "") -> Verdict | None:
-        """Return what the whole journal has for a request."""
+        """Return the original run's recorded answer to a request, if it has one."""
         if not self._is_loaded:
             own, asked = self._next(request), (request.model, parameters, request.prompt_sha256)
             if own and _was_asked(own) and (own.model, own.parameters_sha256, own.prompt_sha256) == asked:

@@ -102,9 +102,10 @@ class Clearing:
         return {pair: self.tape.read_one(pair).last_price for legs in self.rates.legs.values() for pair, _ in legs}
 
     def rate_of_fill(self, k: int, price: Decimal, at: int | None = None) -> Decimal | None:
-        """Return the rate for a fill at a time, or else now; None in the book's currency. A pair converts itself.
+        """Return the exchange rate for a fill, or None if it is in the book's currency.
 
-        A pair's bar that ends with the instrument's does not count, so it does not matter which of them comes first.
+        A currency pair uses its own fill price. A pair's bar that ends together with the instrument's is ignored, so
+        the result does not depend on which of the two is read first.
         """
         if not (currency := self.rates.foreign.get(k)):
             return None
@@ -149,7 +150,7 @@ class Clearing:
         return available(self.cash(), [*self.holdings().values()]) < opened.maintenance
 
     def danger_levels(self) -> dict[int, float]:
-        """Return the price at which each contract has used up its cushion, or an equal share of a common one."""
+        """Return the price at which each contract exhausts its spare margin, or its equal share of the account's."""
         levels, cross, share = {}, {*self.cross()}, ZERO
         if cross:
             common = cushion(self._margined(min(cross)), self.cash(), [*self.holdings().values()])
@@ -225,7 +226,7 @@ class Clearing:
         return [self._charge(k, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
 
     def with_funding(self, k: int, held: Decimal, answers: list[Event], row: Moment) -> list[Event]:
-        """Return a row's answers, with the funding that its fills owe or get back; see `with_payments`."""
+        """Return a bar's order reports, with the funding that its fills owe or get back; see `with_payments`."""
 
         def payments(fill: OrderFilled) -> list[Event]:
             later = (each for each in self.state.held[k].fundings if each.at > traded_at(fill, row))
@@ -247,7 +248,7 @@ class Clearing:
         return paid
 
     def liquidate(self, k: int, moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
-        """Liquidate a contract if a leg reaches its liquidation price. `is_last` says that nothing follows in a bar."""
+        """Liquidate a contract if this stretch of a bar reaches its liquidation price. `is_last` marks the last one."""
         if not self.state.held[k].quantity or self.state.held[k].pending_bar or self.is_judged_jointly(k, moment):
             return []
         held = self.holding(k)

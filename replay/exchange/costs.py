@@ -121,7 +121,7 @@ class Costs:
         return price
 
     def doubt(self, order: Working, hit: Hit, bar: Moment, at: int) -> float:
-        """Return by how much per unit a pessimist would fill an order worse on a bar.
+        """Return how much worse per unit an order's fill on a bar would be under pessimistic assumptions.
 
         A stop gets the bar's worst price. A market order that came just after the open gets as much of the way there as
         a random walk covers in that time, and so does a limit that takes liquidity, up to the limit.
@@ -155,7 +155,7 @@ class Costs:
         return ceiling if ceiling and ceiling == price else subtract(ceiling, tick)
 
     def reached(self, hit: Hit) -> Decimal:
-        """Return the price that the market has reached when a hit fills: for a stop, that includes its overrun."""
+        """Return the market price at which an order fills. For a stop, this includes the slippage past its trigger."""
         price = exact(hit.price)
         if hit.worst is None:
             return price
@@ -185,7 +185,7 @@ class Costs:
         return plain(quantize(fee, FEE_STEP))
 
     def capped(self, quantity: Decimal, side: Side, moment: Moment, traded: Decimal) -> Decimal:
-        """Limit a quantity to the book's share of a row, less what it has `traded`, in whole lots.
+        """Cap a fill at the allowed share of a bar's or tick's volume, less what was `traded`, in whole lots.
 
         The size of a row is a bar's volume, a trade's size, or the quoted size that the order would take. A bar
         without volume sets no limit: unless it is a suspension, which fills nothing anyway, its volume is missing.

@@ -35,14 +35,14 @@ class CrossMargin:
         self._clearing, self._state, self._listings = clearing, clearing.state, listings
 
     def is_endangered(self, k: int, bar: Moment) -> bool:
-        """Return whether a bar that is not on the tape yet takes more than its position's share of a common cushion."""
+        """Return whether a new bar's extreme would cost a position more than its share of the spare cross margin."""
         if not self._clearing.is_judged_jointly(k, bar):
             return False
         level, (_, high, low) = self._clearing.danger_levels()[k], bar.values[:3]
         return low <= level if self._state.held[k].quantity > ZERO else high >= level
 
     def await_bars(self, k: int, bar: Moment) -> None:
-        """Put off the judgment of a bar until the other positions have theirs. Live, each has its own delay."""
+        """Delay the check for liquidation until the bars of all cross-margined positions have arrived."""
         if (ends_at := self._clearing.tape.read_one(k).last_at) > self._state.unjudged_at:
             patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
             self._state.unjudged_at, self._state.judge_by = ends_at, bar.observed_at + patience

@@ -174,7 +174,10 @@ class Listing:
     # The path of a row
 
     def pass_row(self, moment: Moment) -> list[Event]:
-        """Return what a row does to the orders and to the position. Each order trades once at most, or once a level."""
+        """Match the open orders against one bar or tick, and return the resulting events.
+
+        Each order fills at most once, or once per level of a recorded order book.
+        """
         events: list[Event] = []
         opening = Leg("open", moment.values[0], moment.values[0])
         self._traded, self.held.traded_at_open = self.held.traded_at_open, {}
@@ -393,7 +396,7 @@ class Listing:
         return events
 
     def without_entries(self, liquidation: Event) -> list[Event]:
-        """Cancel the entries, whose margin may be gone, and return that before the liquidation itself."""
+        """Cancel the open entries at a liquidation, and return those cancels followed by the liquidation."""
         at, known_at = liquidation.occurred_at, liquidation.observed_at
         cancels = [
             self.end(order, max(at, order.active_at), known_at, LIQUIDATED)

@@ -77,11 +77,11 @@ class Carry:
         """Whether the exchange has yet to learn from a market row which day it is."""
 
     def begin_day(self, now: int) -> None:
-        """Schedule the next night."""
+        """Schedule the next overnight charges, for just after midnight UTC."""
         self._state.carry_at, self.awaits_row = (now // NS_PER_DAY + 1) * NS_PER_DAY + 1, False
 
     def charge(self) -> list[Event]:
-        """Book the night that is due, and return its payments."""
+        """Book the borrowing fees, swaps and interest of the night that is due, and return those payments."""
         at, holding = self._state.carry_at, self._clearing.holding
         owed = [
             x for k, own in enumerate(self._state.held) if own.quantity for x in self._position_costs(k, holding(k))
@@ -91,7 +91,7 @@ class Carry:
         return [x for number, each in enumerate(owed) for x in self._pay(each, at - len(owed) + number, at)]
 
     def with_corrections(self, k: int, held: Holding, answers: list[Event], row: Moment) -> list[Event]:
-        """Return a row's answers, with what its fills owe or get back for past nights; see `with_payments`."""
+        """Return a bar's order reports, with the overnight charges that its fills owe or get back."""
         state, paid_until = self._state, self._state.carry_at - NS_PER_DAY
         fills, today = [each for each in answers if type(each) is OrderFilled], paid_until // NS_PER_DAY
         if all(traded_at(fill, row) // NS_PER_DAY >= today for fill in fills):

@@ -81,19 +81,20 @@ class SimulatedExchange:
 
     @property
     def working(self) -> int:
-        """Number of orders that are working or on their way to the venue, and of positions on margin.
+        """The number of things that need market data, such as open orders and margined positions.
 
-        A host may hold rows back while it is 0, so waiting for the row that begins the nights counts as one more,
-        and so do depth that the book has taken from and an entry that has ended inside a bar.
+        While it is 0, the caller may hold market data back. It also counts a pending start of overnight charges,
+        order-book liquidity that was used, and an entry that ended inside a bar.
         """
         orders = sum(len(self._state.held[k].orders) or 1 for k in self._with_orders)
         return orders + len(self._clearing.watched) + self._carry.awaits_row
 
     @property
     def asked(self) -> frozenset[str]:
-        """Instruments whose every row counts; all if nights cost.
+        """The instruments whose market data must not be skipped; all of them if there are overnight charges.
 
-        They are those of these orders and positions, those with price limits, and the pairs that convert currencies.
+        These are the instruments with open orders, margined positions or price limits, and the pairs that convert
+        currencies.
         """
         if self._carry.is_on:
             return frozenset(self._state.instruments)
@@ -102,12 +103,12 @@ class SimulatedExchange:
 
     @property
     def doubt(self) -> float:
-        """What all fills so far would have cost more at their pessimistic prices, in the book's currency."""
+        """How much more all fills would have cost under pessimistic assumptions, in the book's currency."""
         return fsum(held.doubt for held in self._state.held)
 
     @property
     def lacking_data(self) -> dict[str, object]:
-        """Where the exchange lacked data or kept orders waiting, as facts of a run; see `caveats.of_exchange`."""
+        """Where the simulation lacked market data or had to delay orders, for the run's warnings."""
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),

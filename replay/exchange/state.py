@@ -162,7 +162,7 @@ class Held(Position, kw_only=True):
     """Number of bars in which the result of a stop that follows ticks rests on the assumed path."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
-        """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""
+        """Assign a position change to the entries (lots) that it affects. A reduction hits `entry`, then the oldest."""
         if not self.quantity or change.copy_negate() == self.quantity:  # most fills open or close the whole position
             self.lots = {} if self.quantity else {entry: Lot(price, change.copy_abs())}
             return

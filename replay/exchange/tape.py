@@ -50,7 +50,7 @@ class Tape:
         self._hi = hi
 
     def read(self) -> list[Seen]:
-        """Return what all rows so far have shown, by instrument."""
+        """Return each instrument's summary of the market data so far, such as its last price."""
         lo, hi = self._lo, self._hi
         if lo < hi:
             for row in self._index.needed(lo, hi) if self._index else range(lo, hi):
@@ -61,7 +61,7 @@ class Tape:
         return self._seen
 
     def read_one(self, i: int) -> Seen:
-        """Return what the rows so far have shown of instrument `i`."""
+        """Return the summary of instrument `i`'s market data so far, such as its last price."""
         if self._index is None:
             return self.read()[i]
         if (lo := self._read_to.get(i, self._lo)) < self._hi:

@@ -99,7 +99,7 @@ class Questions:
             closings.sort(key=seq_of)
 
     def closed(self, instrument: str, seq: int) -> Iterator[QuestionEnd]:
-        """Yield the events that closed questions about an instrument, newest first."""
+        """Yield the results of the finished votes on an instrument, newest first."""
         closings = self._closings.get(instrument) or self._closings.get(PORTFOLIO, [])
         return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=seq_of))))
 

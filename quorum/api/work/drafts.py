@@ -97,7 +97,7 @@ class Planner:
 
     @property
     def workspace(self) -> Workspace:
-        """The workspace, for what cannot be done without it."""
+        """The server's working folder, for actions that must read or write files."""
         if self._workspace is None:
             raise BookError("this needs the scope work, and a server that was started with --workspace")
         return self._workspace

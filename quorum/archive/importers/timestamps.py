@@ -62,7 +62,7 @@ class Subject(NamedTuple):
 
     @classmethod
     def of(cls, keys: pa.DictionaryArray, *, is_pair: bool) -> Subject:
-        """Describe rows by their keys."""
+        """Describe which instrument each row is about, given the rows' instrument ids."""
         return cls(keys.indices.to_numpy(), is_pair, all(map(is_coin, keys.dictionary.to_pylist())))
 
 

@@ -66,7 +66,7 @@ class Partition:
         return f"{self.topic}/{self.partition}"
 
     def add_merge(self, compaction: Compaction, sha256: str) -> None:
-        """Put the result of the next merge in the place of the files that it replaces."""
+        """Replace the files that a compaction has merged by the merged file, in this partition's list."""
         replaced = dict.fromkeys((file.name for file in compaction.replaced), compaction.into.name)
         segments = dict.fromkeys(self.files.pop(name)[1] for name in replaced if name in self.files)
         self.files[compaction.into.name] = (compaction.into, ", ".join(segments) or self.name)

@@ -225,7 +225,7 @@ class Archive:
 
     @cached_property
     def unmodeled(self) -> dict[str, dict[str, list[int]]]:
-        """What imports have noted in the time span, by instrument; see `Report.unmodeled` and `Actions.noted`."""
+        """What imports noted about this period that a backtest does not model, by instrument."""
         found = {key: dict(noted) for key, noted in sorted(self.actions.noted.items())}
         span = range(self._start_ns, self._end_ns)
         for report in self._reports:

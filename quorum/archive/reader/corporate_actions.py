@@ -158,7 +158,7 @@ class Actions:
         return [file for file in self._prices if file.lo < end and file.hi > start]
 
     def renamed(self, rows: Rows) -> Rows:
-        """Return rows of `keys` as those of the book's instruments. An id counts only while the instrument had it."""
+        """Assign rows to the book's instruments across ticker changes. A ticker counts only while it was in use."""
         changing = [(self.keys.index(name.key), name) for name in self._names if name[2:] != ALWAYS]
         if not changing:
             return rows

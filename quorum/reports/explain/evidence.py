@@ -136,7 +136,7 @@ class Reason(msgspec.Struct, frozen=True, gc=False):
 
     @classmethod
     def of(cls, order_id: str, find: Callable[[str, str], Any]) -> Reason:
-        """Follow the `LINKS`. `find` takes a topic and an id, and returns the event or None."""
+        """Trace an order back to its causes. `find` returns the event with a topic and an id, or None."""
         order = find("orders", order_id)
         approval = order and find("risk-decisions", order.approval)
         proposal = approval and find("proposals", approval.proposal)

@@ -80,7 +80,7 @@ class Score(msgspec.Struct, kw_only=True):
     calibration: Calibration
 
     def cells(self) -> tuple[str, ...]:
-        """Return the texts of the model, the group and the HEADINGS."""
+        """Return the table row as text: the model, the group, and a cell for each of `HEADINGS`."""
         hit = self.accuracy
         return (
             "the vote" if self.model == VOTE_NAME else self.model,

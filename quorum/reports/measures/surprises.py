@@ -43,7 +43,7 @@ class Surprises:
             self._nearest_stop_pct = min(self._nearest_stop_pct, 100 * abs(float(entry.stop_price) / price - 1))
 
     def fill(self, fill: OrderFilled) -> None:
-        """Compare an entry's first fill with that price."""
+        """Compare the price of an entry's first fill with the price at which the entry was sized."""
         if (entry := self.unfilled.get(fill.key)) and entry.side == fill.side:
             del self.unfilled[fill.key]
             drift_pct = 100 * abs(float(fill.price) / float(entry.price) - 1)

@@ -76,7 +76,7 @@ class Tally:
 
     @classmethod
     def read(cls, run: RunDir) -> Tally:
-        """Fold the files of a run's log."""
+        """Compute a run's statistics from the files of its log."""
         tally = cls(run, run.book())
         kinds = dict.fromkeys((*tally._handlers, *tally._known_as))
         absent = (JOURNAL,) if run.log_mode() == "decisions" else DECISION_INPUTS
@@ -84,7 +84,7 @@ class Tally:
         return tally
 
     def follow(self, written: Mapping[str, Iterable[Event]]) -> None:
-        """Fold all events of the next journal entries, by topic. They must be in the log's files already."""
+        """Add the next events, given by topic, to the statistics. They must already be in the log's files."""
         self._apply(sorted(chain.from_iterable(written.get(topic, ()) for topic in TOPICS), key=_SEQ))
 
     def _apply(self, events: Iterable[Event]) -> None:

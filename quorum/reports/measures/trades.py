@@ -209,7 +209,7 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
         return DELISTED if self.is_delisted else ", then ".join(self.why_reduced + last)
 
     def follow(self, action: ActionApplied, multiplier: Decimal) -> None:
-        """Count in new shares after a split, and take what it or a delisting pays out as an exit."""
+        """Adjust the round trip for a split. Cash paid for shares at a split or a delisting counts as an exit."""
         self.shares = in_new_shares(self.shares, action)
         for counted in (self, self.entries, self.exits):
             counted.quantity = in_new_shares(counted.quantity, action)
@@ -324,7 +324,7 @@ class Trading:
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
 
     def forget(self, orders: Iterable[OrderRequested], count: int) -> None:
-        """Keep in memory what these orders need, and `count` closed round trips, to which funding may come late."""
+        """Free memory, keeping what these orders need and the last `count` round trips, for late funding."""
         needed = {id for order in orders for id in (order.id, order.protects)}
         self._intended = {id: price for id, price in self._intended.items() if id in needed}
         needed.update(*(trip.entries.orders for trip in self._open.values()))

@@ -399,7 +399,7 @@ class TradingWatch:
         )
 
     def corporate_actions(self) -> Actions | msgspec.UnsetType:
-        """Return their totals, unless there were none."""
+        """Return the totals of the corporate actions on held positions, or None if there were none."""
         met = Counter(f"{each.action}s" for own in self.actions.values() for each in own if each.held)
         counts = {name: met[name] for name in ("dividends", "splits", "delistings")}
         return Actions(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET

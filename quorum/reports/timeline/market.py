@@ -217,7 +217,7 @@ class Market(dict[str, Prices]):
         return self._times[bisect_right(self._seqs, seq, 1) - 1]
 
     def lasting(self, after: int, until: int, began_at: int, ends_at: int) -> Lasting | None:
-        """Return the prices between two journal entries that have lasted for any time; None if there are none.
+        """Return the last prices of each timestamp between two journal entries; None if there are none.
 
         Those at `after` count from `began_at`, and those at `until` up to `ends_at`.
         """

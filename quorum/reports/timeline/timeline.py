@@ -171,7 +171,7 @@ class Timeline:
             self._heads.pop()
 
     def forget_before(self, seq: int) -> None:
-        """Free the market data and bulky events before a journal entry, and shelve the rest. Later states stay."""
+        """Free memory before a journal entry: drop market data and bulky events, and move the rest to disk."""
         first = self._project(seq)
         first.state(seq, self.time_at(seq), self._clock_at(seq))
         self._checkpoints, self.first_seq, self._last_state = [(seq, first)], seq, None
@@ -210,7 +210,10 @@ class Timeline:
         return self._shelf.between(first, min(last, self._shelved_before), kind, count)
 
     def at(self, seq: int, id: str) -> Event | None:
-        """Return an event of one journal entry. Ids of market events are not kept, so the entry's gets this one."""
+        """Return the event with this id within one journal entry.
+
+        A market event has no stored id, and gets this one.
+        """
         if found := next((event for event in reversed(self.between(seq, seq, Event)) if event.id == id), None):
             return found
         for prices in () if self.is_sampled else self.market.values():
@@ -326,7 +329,7 @@ class Timeline:
         return projection
 
     def equity(self) -> Curve:
-        """Return the equity at the start, at each mark, and now. Many marks on the shelf are thinned."""
+        """Return the equity curve from the start until now. Old points that are on disk may be thinned out."""
         if (version := self.changes[EquityMarked]) != self._marks_version:
             self._marks, self._marks_version = _extended(self._old_marks, self._by_type[EquityMarked]), version
         (times, equity), cash = self._marks, self.book_at(1).cash

@@ -130,7 +130,10 @@ class Contest:
         return self._replayed(runner, [name for name in self._rows if name not in PANELS])
 
     def finish(self, runner: Runner, asker: Asker, folder: Path) -> Leaderboard:
-        """Add the consensus and write the leaderboard. Raises QuorumError if not even the coin has a result."""
+        """Backtest the combined vote, and write the leaderboard.
+
+        Raises QuorumError if even the random baseline failed.
+        """
         if not any(name in self.field.book.asked for name, _ in self._excluded(self.replay_voters(runner))):
             self._ask(asker, PANELS)  # without one of its voters, it would be paid for and not ranked
         plan, results = self.field.plan, self._replayed(runner, self._rows)

@@ -53,7 +53,7 @@ class Candidate(NamedTuple):
 
     @property
     def setting(self) -> Setting:
-        """The candidate's value on each axis."""
+        """The configuration's value of each thing that the experiment varies."""
         models = [("models", self.models)] if self.models else []
         return dict([("book", self.book), *models, *self.parameters])
 
@@ -84,12 +84,12 @@ class Plan:
         return [Candidate(book, models, tuple(setting.items())) for book, models, setting in axes]
 
     def repeats(self, candidate: Candidate, windows: Sequence[Window]) -> list[list[Row]]:
-        """Return a candidate's rows over some windows, as one list for each seed and sample."""
+        """Return a configuration's backtests over some periods, as one list for each seed and sample."""
         draws = product(range(self.matrix.seeds), range(self.matrix.samples))
         return [[Row(candidate, window, seed, sample) for window in windows] for seed, sample in draws]
 
     def rows(self, candidate: Candidate, windows: Sequence[Window]) -> list[Row]:
-        """Return all rows of a candidate over some windows."""
+        """Return all of a configuration's backtests over some periods."""
         return [row for repeat in self.repeats(candidate, windows) for row in repeat]
 
     def book(self, candidate: Candidate) -> Book:

@@ -41,7 +41,7 @@ class Store:
             raise
 
     def find(self, key: str, answers: Container[str]) -> Outcome | None:
-        """Return a job's outcome, if it was computed with the cassette in one of the states `answers`."""
+        """Return a stored backtest result, if its cache of model answers had one of the digests in `answers`."""
         found = self._execute("SELECT answers, outcome FROM outcomes WHERE key = ?", key)
         return msgspec.msgpack.decode(found[0][1], type=Outcome) if found and found[0][0] in answers else None
 

@@ -44,7 +44,7 @@ class Runner:
         self._digests: dict[tuple[object, ...], str] = {}
 
     def run(self, rows: Sequence[Row]) -> None:
-        """Add the outcome of each row to `outcomes`."""
+        """Run these backtests, or load their stored results, and add the results to `outcomes`."""
         waiting: dict[Job, list[Row]] = defaultdict(list)
         for row in dict.fromkeys(row for row in rows if row not in self.outcomes):
             try:
@@ -71,7 +71,7 @@ class Runner:
             self._advance(1, 0)
 
     def as_written(self, candidate: Candidate) -> list[Outcome]:
-        """Return a candidate's outcomes in each period, with seed 0 and sample 0."""
+        """Return a configuration's result in each period, without random variations of costs or answers."""
         return [self.outcomes[row] for row in self.plan.repeats(candidate, self.plan.periods)[0]]
 
     def _book(self, candidate: Candidate) -> Book:

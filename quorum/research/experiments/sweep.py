@@ -247,7 +247,7 @@ class SharedData:
 
     @gc_paused()
     def by_shortcut(self, book: Book, setting: Setting) -> Outcome | None:
-        """Return the same as `outcome`, or None if that takes the core."""
+        """Backtest a book on the compiled fast path, or return None if it needs the full engine."""
         if self.data.inputs or not self.frames or not is_plain(book) or not find_spec("numba"):
             return None
         try:

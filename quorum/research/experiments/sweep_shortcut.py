@@ -69,7 +69,7 @@ class Shortcut:
         self._marks: dict[int, tuple[Ints, Any, Any]] = {}
 
     def trade(self, run: Backtest) -> Traded | None:
-        """Return what a backtest of a plain book would do once it is started, or None if only the core knows."""
+        """Compute a simple book's trades and equity on the fast path, or return None if it needs the full engine."""
         book, instrument, last = run.desk.book, run.desk.book.instruments[0], len(self._times) - 1
         is_known = self._bar_ns == book.features.bar_s * NS_PER_S and self._range[0] > float(instrument.tick_size or 0)
         if not is_known or (positions := self._positions(run)) is None:

@@ -51,7 +51,7 @@ class Timeline:
         return self._ends, self._labels.local // NS_PER_DAY
 
     def signal(self, found: Sequence[Cells], name: str) -> Published:
-        """Return positions as a `column`."""
+        """Convert a user's signal to a series of position changes, each known when its bar closes."""
         for cells in found:
             problem = f"{name} is out of range at LABEL; it must be {sizes_up_to(self._largest)}"
             cells.refuse(np.abs(cells.values) > self._largest, problem)

@@ -67,12 +67,12 @@ class Frames:
         return Naming(self.zone, symbols, self._timeline.periods() if self._bars.interval_ns > NS_PER_DAY else None)
 
     def add_signal(self, given: object, suffix: str = "") -> None:
-        """Add what `follow_signal` reads. The suffix tells the alternatives of a sweep apart."""
+        """Add a user's signal, for the built-in rule `follow_signal`. The suffix tells a sweep's signals apart."""
         name = f"signal{suffix}"
         self._add(name, self._timeline.signal(self._reader.cells(given, name), name))
 
     def add_weights(self, given: object, suffix: str = "") -> None:
-        """Add what `follow_weights` reads."""
+        """Add a user's table of weights, for the built-in portfolio `follow_weights`."""
         name = f"weights{suffix}"
         weights, counts = self._timeline.weights(self._reader.cells(given, name), name)
         self._add(f"weight{suffix}", weights)
@@ -85,9 +85,10 @@ class Frames:
             self._add(key, *(self._timeline.series(cells, name) for cells in self._reader.cells(given, name)))
 
     def shown_to(self, strategy: ColumnsDefinition, *, is_marked: bool) -> ColumnsDefinition:
-        """Add the bars' other columns. Return a strategy that sees them and the series, under the caller's names.
+        """Return a vectorized strategy that also sees the bars' extra columns and series, by the user's names.
 
-        Without a mark, it takes the library of the bars, and returns weights if they have symbols as columns.
+        An undecorated function gets frames of the same library as the bars, and must return weights if their columns
+        are symbols.
         """
         table, given, find = self._table, self._given, self._timeline.names.find
         fields, labels = fields_of(table), {name: name for name in table.column_names} | column_labels(given)

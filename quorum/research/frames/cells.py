@@ -49,11 +49,11 @@ class Names:
         self._places = {name: place for place, own in enumerate(names) for name in own if uses[name] == 1}
 
     def find(self, symbol: object) -> int | None:
-        """Return an instrument's place in the book."""
+        """Return an instrument's index in the book, given its id, symbol or base."""
         return self._places.get(str(symbol), self._places.get(_bare(str(symbol))))
 
     def place(self, symbol: object, name: str) -> int:
-        """Like `find`, but raise BookError, which names the argument."""
+        """Return an instrument's index in the book. Raises BookError, naming the argument, if it is unknown."""
         if (place := self.find(symbol)) is None:
             listed = ", ".join(self.symbols[:MAX_NAMED]) + ", ..." * (len(self.symbols) > MAX_NAMED)
             raise BookError(f"{name}: {symbol!r} is not among the instruments ({listed}); remove it, or add its bars")

@@ -44,11 +44,11 @@ class Labels(NamedTuple):
         return not (self.local % NS_PER_DAY).any()
 
     def at(self, rows: Ints | Mask) -> Labels:
-        """Return those of some rows."""
+        """Return the timestamps of the selected rows."""
         return Labels(self.utc[rows], self.local[rows], self.has_zone)
 
     def first(self) -> str:
-        """Return the earliest, as a frame prints it."""
+        """Return the earliest timestamp, formatted as a data frame prints it."""
         at = np.datetime64(int(self.local.min()), "ns")
         return str(np.datetime_as_string(at, "D" if self.are_dates else "s")).replace("T", " ")
 

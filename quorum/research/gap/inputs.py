@@ -95,7 +95,7 @@ class Inputs:
         return self._on_time if step >= Step.DATA else self._reference
 
     def events(self, step: Step) -> Iterator[Timed]:
-        """Yield the other inputs of a step that do not answer a question or an order of its replay."""
+        """Yield one replay's inputs other than market data, model answers and order reports."""
         if step < Step.DATA:
             yield from ((each.observed_at, RANK_OF[type(each)], each) for each in self._published)
         for entry in self._session.entries:
@@ -107,7 +107,7 @@ class Inputs:
                 yield entry.observed_at, live_rank(entry), entry
 
     def first_step(self, entry: Event) -> Step:
-        """Return the first step that reads a journal entry."""
+        """Return the first of the replays from backtest to live session that uses this live input."""
         if isinstance(entry, ClockTicked | BacklogFound):
             return Step.INPUT_DELAYS
         is_warm_up = isinstance(entry, HistoryGiven) and entry.seq < self._changed_at_seq
@@ -143,12 +143,12 @@ class Delays:
         self._needed_from[n] = min(self._needed_from[n], due)
 
     def tick_at(self, due: int) -> int:
-        """Return when a clock tick comes: with the session's next one if that was overdue too, or else on time."""
+        """Return when a due clock tick is delivered: as late as in the live session, or else on time."""
         n = bisect_right(self._tick_times, due, hi=len(self._tick_seqs))
         return self._tick_times[n] if self._needed_from[n] <= due else due
 
     def answered(self, answer: Event) -> list[Timed]:
-        """Return an answer in the place of the session's first one that knew as much; nothing if there was none."""
+        """Time a strategy's response like the first live response to the same data; nothing if there was none."""
         count = bisect_right(self.bars, (answer.observed_at, NEVER))
         seq = self.bars[count - 1][1] if count else 0
         for n in range(bisect_left(self._answers, seq, key=attrgetter("seq")), len(self._answers)):

@@ -33,7 +33,7 @@ class SessionStrategy:
         self.due = self._host.due
 
     def answer(self, closed: Closed, now: int, journal: Callable[[Event], None]) -> None:
-        """Take the bars of a moment, or none at `due`, and pass the answer to `journal`."""
+        """Run the strategy on bars that closed together (none at a timeout), and pass its targets to `journal`."""
         if self._host is None:
             return
         try:
@@ -47,7 +47,7 @@ class SessionStrategy:
             journal(self._event(TargetsStated, now, targets=(), saw=self._saw))
 
     def follow(self, entry: Event, events: Sequence[Event]) -> list[Event]:
-        """Take a journal entry other than market data, and the desk's events. Return the inputs to journal next."""
+        """Tell the user's code of an input such as a fill. Return its warnings and risk-check results, to be logged."""
         try:
             return [*self._host.follow(entry, events)] if self._host else []
         except Exception as error:  # noqa: BLE001 - whatever the risk file raises

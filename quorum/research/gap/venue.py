@@ -70,11 +70,11 @@ class Reports:
         """The session's position after each booking."""
 
     def of(self, order: str) -> list[OrderAnswer]:
-        """Return the reports on the counterpart of a replay's order."""
+        """Return the real venue's reports on the live order that matches a simulated order."""
         return self._answers.get(self._twins.get(order, ""), [])
 
     def fills(self, order: str, at: int) -> list[OrderFilled]:
-        """Return the counterpart's fills that occurred at this time, or else all of them."""
+        """Return the matching live order's fills at this time, or else all of its fills."""
         fills = [each for each in self.of(order) if isinstance(each, OrderFilled)]
         return [fill for fill in fills if fill.occurred_at == at] or fills
 
@@ -84,7 +84,7 @@ class Reports:
         return [found] if found else []
 
     def order_delay(self, order: OrderRequested, assumed_ns: int) -> int:
-        """Pair a new order, and return how long its counterpart, or else the nearest order, took to the venue."""
+        """Return how long the matching live order, or else the nearest one in time, took to reach the venue."""
         twin = self._counterparts.take(order, self._bar_ns)
         if twin:
             self._twins[order.id] = twin.id
@@ -116,7 +116,7 @@ class Reports:
         return arrived_at - live.observed_at, answers[0].observed_at - arrived_at
 
     def timed(self, report: Event) -> Timed:
-        """Return when the desk gets a report: when the session did, or else as late as the order's first one."""
+        """Return when a simulated order report arrives: as it did live, or with the delay of the order's first."""
         order = report.order if isinstance(report, OrderAnswer) else ""
         alike = (each for each in (self._by_id.get(report.id), *self.of(order)) if isinstance(each, type(report)))
         live = next((each for each in alike if each.occurred_at == report.occurred_at), None)

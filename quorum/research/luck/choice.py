@@ -62,7 +62,7 @@ class Choice(NamedTuple):
     """What cash earned, in the shape of `returns`."""
 
     def verdict(self, other_trials: int = 0) -> Verdict:
-        """Judge the chosen run against the log of trials as it is now, and `other_trials` that it lacks."""
+        """Test the chosen run for luck, allowing for all logged backtests and `other_trials` more."""
         if not 0 <= other_trials <= MAX_TRIALS:
             raise QuorumError(f"there cannot be {other_trials:,} other trials; use 0 to {MAX_TRIALS:,}")
         chosen = self.chosen

@@ -26,7 +26,7 @@ class Record(NamedTuple):
 
     @classmethod
     def of(cls, returns: Floats) -> Record:
-        """Measure returns, which must vary."""
+        """Compute the Sharpe ratio and the other statistics of returns, which must not be constant."""
         z = (returns - returns.mean()) / returns.std()
         sharpe = float(returns.mean() / returns.std(ddof=1))
         return cls(sharpe, len(returns), float(np.mean(z**3)), float(np.mean(z**4)))

@@ -65,7 +65,7 @@ class Truncations:
         return [row for row in np.unique(np.concatenate(parts)).tolist() if 0 <= row < count - 1]
 
     def check(self) -> None:
-        """Name the earliest look-ahead that can be found."""
+        """Raise ColumnsError, naming the earliest case found, if the strategy looks ahead."""
         if (found := self._first_among(self._sample)) is None:
             return
         if again := self._first_among([len(self._table.times) - 1]):
@@ -84,7 +84,7 @@ class Truncations:
         )
 
     def check_window(self, bars: int, every: int = 1) -> None:
-        """Test that so many bars, which are all that a live book keeps, lead to the same answers at `every` cut."""
+        """Check that the last `bars` bars, all that live trading keeps, give the same signals as the full history."""
         for last in [row for row in (*self._sample, len(self._table.times) - 1) if row >= bars][::every]:
             answer = self._compute(self._table.cut(last + 1 - bars, last + 1))
             if found := self._difference({name: each[-1:] for name, each in answer.items()}, last, last):

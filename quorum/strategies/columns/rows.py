@@ -83,7 +83,7 @@ class Rows:
         return max(self.definition.warm_up - len(self._numbers[k]) // len(self._keys), 0)
 
     def end_like(self, other: Rows, k: int, count: int) -> bool:
-        """Return whether an instrument's last two rows are, bit for bit, those that end `other`'s first `count`."""
+        """Return whether an instrument's last two rows exactly equal the two before row `count` of `other`."""
         own, end = self._numbers[k][-2 * len(self._keys) :], count * len(self._keys)
         return bool(own) == bool(end) and own.tobytes() == other._numbers[k][end - len(own) : end].tobytes()
 

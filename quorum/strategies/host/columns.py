@@ -75,7 +75,7 @@ class Columns:
         """What may not do what its author expects: `weights`, `history`, or a level that has changed in vain."""
 
     def foresee(self, frames: Iterable[Frame], actions: Iterable[ActionTaken]) -> None:
-        """Answer all the data that is to come. Raises AnswerError at look-ahead, or whatever the function raises."""
+        """Compute a backtest's signals in advance. Raises AnswerError at look-ahead, or the function's own error."""
         listed, is_wide = self.inputs.desk.listed, self.definition.weights
         asked = [ALL] if is_wide else [x.index for x in listed if x.instrument.traded and x.lead is x]
         name = ""
@@ -125,7 +125,10 @@ class Columns:
         return truncations.whole
 
     def answer(self, k: int, time: int) -> tuple[Answer, Ints, int]:
-        """Return an answer, its times, and the newest bar's row. Raises AnswerError, or what the function raises."""
+        """Return the strategy's output, its times, and the index of the newest bar in it.
+
+        Raises AnswerError, or the function's own error.
+        """
         if (known := self.foreseen.get(k)) and (row := known.row_at.get(time)) is not None:
             if all(self.rows.end_like(known.rows, n, counts.item(row)) for n, counts in known.counts):
                 return known.answer, known.table.times, row
@@ -181,7 +184,10 @@ class SignalRule(Rule):
         self._columns, self._has_used_close = columns, False
 
     def answer(self, bar: Bar, now: int, price: float = 0.0) -> Target | None:
-        """See `Rule.answer`. With `same_close`, a bar that has stopped a trade begins none, as in vectorbt."""
+        """Return the new target, if the signal has changed it.
+
+        With `same_close`, there is no re-entry on the bar of a stop or a take-profit, as in vectorbt.
+        """
         ending = self._holding.ending
         has_stopped = ending != self.memory.ending and ending.why in ("stop", "take-profit")
         self._has_used_close = has_stopped and self._desk.book.execution.at == "same_close"

@@ -86,7 +86,7 @@ class Follower:
 
     @property
     def due(self) -> int:
-        """When the strategy needs another entry to answer bars that it holds back, in ns."""
+        """When the strategy stops waiting for late bars, and needs another input to proceed, in ns."""
         desk = self.running.desk
         return desk.now if desk and self._closed else self.host.due if self.host else NEVER
 
@@ -101,7 +101,7 @@ class Follower:
         return self._is_stopped or self.running.is_retired
 
     def feed(self, entries: Iterable[Event]) -> None:
-        """Follow the entries that come next, and skip all others."""
+        """Process the journal entries that continue the sequence, and skip repeated or out-of-order ones."""
         for entry in entries:
             if entry.seq == self.seq + 1 and not self.has_ended:
                 try:
@@ -112,7 +112,7 @@ class Follower:
                 self.seq = entry.seq
 
     def answers(self, now: int) -> list[Event]:
-        """Return what to publish, dated `now` or later. Call it at the journal's end, to skip old moments."""
+        """Return the strategy's outputs to publish. Call it only after catching up, so that none is stale."""
         desk, state = self.running.desk, self._state
         if desk is None or self.has_ended or desk.now < desk.breakers.catching_up_until:
             return []

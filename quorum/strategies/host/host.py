@@ -35,13 +35,13 @@ class Host:
         """When `answer` must be called, even if no bar has closed."""
 
     def answer(self, closed: Closed, now: int, journal: Journal) -> None:
-        """Take the bars of a moment once the desk has seen them all, and pass the strategy's targets to `journal`."""
+        """Run the strategy on bars that closed together, and pass its target positions to `journal`."""
         if strategy := self.strategy:
             strategy.answer(closed, now, journal)
             self.due = strategy.inputs.moments.due
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Iterable[Event]:
-        """Take a journal entry other than market data, and the desk's events. Return the inputs to journal next."""
+        """Tell the user's code of an input such as a fill. Return its warnings and risk-check results, to be logged."""
         warnings = self.strategy.follow(entry, events) if self.strategy else ()
         return chain(warnings, self.risk_file.follow(entry, events)) if self.risk_file else warnings
 
@@ -76,7 +76,7 @@ class Host:
             self.risk_file.state = watched
 
     def continued(self, desk: Desk) -> Host:
-        """Return the host of the desk that has replaced this one's, with what still applies. Raises BookError."""
+        """Return a host for the book's new settings, with the state that still applies. Raises BookError."""
         host = Host(desk, self._load)
         if host.strategy and self.strategy:
             with as_book_error(host._file):

@@ -86,7 +86,7 @@ class SavedInputs(Struct):
 class Inputs:
     """Keeps one strategy's indicators, history and external series up to date as bars close.
 
-    The caller passes each item of `periods` to `rounds`, and each result of that to `update`.
+    The caller takes complete periods from `periods`, and passes them through `rounds` and then `update`.
     """
 
     def __init__(self, desk: Desk, parameters: Parameters) -> None:
@@ -179,7 +179,7 @@ class Inputs:
     # Bars
 
     def periods(self, closed: Closed, now: int) -> Iterator[Closed]:
-        """Take the bars of a moment, or none at `moments.due`. Yield those of each period that is complete."""
+        """Add newly closed bars (none at a timeout), and yield the bars of each period that is now complete."""
         for period in self.moments.complete(closed, now):
             yield period
             for each in [*self._dividends]:
@@ -211,17 +211,17 @@ class Inputs:
 
     @property
     def follow_from_bars(self) -> bool:
-        """Whether they all follow from bars of the book's length."""
+        """Whether all of the strategy's inputs are computed only from bars of the book's own length."""
         return not self._given and len(self._makers) == 1
 
     @property
     def are_in_step(self) -> bool:
-        """Whether the first instrument's next bars can go straight to `update`, as `rounds` would change nothing."""
+        """Whether the first instrument's next bars need no adjustment, and can be passed straight to `update`."""
         last, is_plain = self._last[0], self.shares[0] == 1.0 and not self._follows_members
         return is_plain and last is not None and last.end == self.desk.listed[0].market.closed_until
 
     def note_last(self, bar: Bar) -> Candle:
-        """Remember and return the last of such bars."""
+        """Store and return the last bar of a stretch that was passed straight to `update`."""
         last = self._last[0] = Candle(int(bar.time), int(bar.time) + self.desk.bar_s, *bar[:5])
         return last
 
@@ -251,7 +251,7 @@ class Inputs:
                 )
 
     def update(self, bars: Bars, now: int) -> None:
-        """Take in a round of bars. Raises whatever an indicator raises."""
+        """Update indicators and history with bars that close together. Raises whatever an indicator raises."""
         if self._given or self.histories:
             self.published.read_archive(now)
             for timeframe, k, bar in bars:
@@ -295,7 +295,7 @@ class Inputs:
     # Corporate actions and rolls
 
     def follow_action(self, taken: ActionTaken, action: ActionApplied) -> None:
-        """Follow a corporate action. In Tokyo, an ex-date begins while the last bar still waits for New York's."""
+        """Adjust the inputs for a split or a dividend, including bars that still wait for other markets' bars."""
         holding = self.desk.holdings[action.instrument]
         if action.action == "split":
             self.shares[holding.index] *= action.new_shares / action.old_shares

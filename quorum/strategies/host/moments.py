@@ -98,7 +98,7 @@ class Moments:
         return next((bar for each, bar in reversed(self._later) if each is holding), self.bars.get(holding))
 
     def restate(self, holding: Holding, shares: float) -> None:
-        """Turn an instrument's waiting bars into those of a unit of so many shares."""
+        """Adjust an instrument's waiting bars for a split, multiplying their prices by `shares`."""
         if holding in self.bars:
             self.bars[holding] = self.bars[holding].of_shares(shares)
         self._later = [(each, bar.of_shares(shares) if each is holding else bar) for each, bar in self._later]

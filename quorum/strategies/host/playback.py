@@ -49,7 +49,7 @@ class Playback:
         yield from self.wait_until(desk.now)
 
     def wait_until(self, time: int) -> Iterator[Bar]:
-        """End the present moment, and go through whatever is due before a time."""
+        """Advance to a time, yielding the pending bars and applying the corporate actions before it."""
         if self._closed:
             yield from self._take(self.desk.now)
         while self._actions and self._actions[-1].observed_at < time:

@@ -30,7 +30,7 @@ class Published:
         """For each series of an archive, the first rebalance that one of its numbers has just missed, in ns."""
 
     def value(self, name: str, holding: Holding) -> float:
-        """Return an instrument's number of a series, else the default, else NaN."""
+        """Return the latest value of an external series for an instrument, or else its default, or else NaN."""
         known = self.known[holding.index]
         if name in QUOTED and (quote := holding.market.quote):
             known[name] = quote[3], of_quote(name, quote)
@@ -38,18 +38,18 @@ class Published:
         return nan if value is None else float(value)
 
     def missing(self) -> list[str]:
-        """Return the series of which no number is known."""
+        """Return the names of the external series that have had no value yet."""
         return [name for name in self._defaults if not any(name in each for each in self.known)]
 
     def record(self, event: SeriesPublished | FundingSettled) -> None:
-        """Take a number, if the strategy reads it."""
+        """Store a published value, if the strategy reads its series."""
         holding = self._desk.holdings.get(event.key)
         if event.name in self._defaults and (holding or event.key == MARKET):
             value = event.rate if isinstance(event, FundingSettled) else event.reading
             self.publish(event.name, holding.index if holding else EVERY_INSTRUMENT, event.occurred_at, value)
 
     def read_archive(self, now: int) -> None:
-        """Take the numbers of an archive's series that were observed by now."""
+        """Load the values of the archive's series that have become known by now."""
         for name, row in self._rows_read.items():
             rows = self._desk.series.get(name)
             if rows and row < len(rows.value) and rows.observed_at.item(row) <= now:
@@ -66,7 +66,7 @@ class Published:
                     self.missed.setdefault(name, now)
 
     def publish(self, name: str, k: int, about: int, value: float) -> None:
-        """Take a number for one instrument or for `EVERY_INSTRUMENT`, unless one about a later time is known."""
+        """Store a series' value for one instrument or for all, unless a value for a later date is already known."""
         for known in self.known if k == EVERY_INSTRUMENT else (self.known[k],):
             if name not in known or about >= known[name][0]:
                 known[name] = about, value

@@ -66,7 +66,7 @@ class RiskFile:
         self.state = Watched(was.peak * factor, was.day_start * factor, was.day_end, dict(was.halted))
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Iterator[Event]:
-        """Yield the answers to a journal entry and to the desk's events. Raises whatever a function raises."""
+        """Run the user's checks and breakers that an input calls for, and yield their results. Errors propagate."""
         if type(entry) is BookResumed and not any(type(each) is AlertRaised and each.refuses for each in events):
             self.state.halted.clear()
             self.state.peak = self.state.day_start = float(self._desk.equity())

@@ -188,7 +188,7 @@ class Rule:
         return [each for each in self.memory.standing if each.want.position in positions]
 
     def memory_after_edit(self) -> Memory:
-        """Return what an edited rule continues from. The desk has dropped the entries, so it is owed a target."""
+        """Return the state from which an edited rule continues. It must resend its target, as entries were dropped."""
         is_ladder = len(self.memory.standing) > 1 and not self.memory.must_state
         return deepcopy(
             replace(self.memory, standing=self._unfinished() if is_ladder else self.memory.standing, must_state=True)
@@ -218,11 +218,12 @@ class Rule:
         self.memory.last = last
 
     def take_over(self, old: Rule, spread: float) -> bool:
-        """Continue from the rule of the futures contract before, whose prices were lower by `spread`.
+        """Take over the state of the rule on the expiring futures contract, whose prices were lower by `spread`.
 
-        This rule has been following its own contract unheard. If it has already turned there, it keeps that signal:
-        averages that crossed earlier will not cross again. Prices in a state cannot be identified and moved, so it also
-        keeps its own state if it is in the same trade. Returns whether it has taken a state whose prices are off.
+        This rule has been running on the new contract without trading. If its signal there has already turned, it keeps
+        that signal, since averages that have crossed will not cross again. If both rules are in the same trade, it
+        keeps its own state, because prices inside a user's state cannot be shifted. Return whether it took a state with
+        unshifted prices.
         """
         own, before = self.memory, old.memory
         side, rests = sign(before.last), any(x.want.limit or x.want.trigger for x in (*own.standing, *before.standing))

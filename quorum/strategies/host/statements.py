@@ -40,7 +40,7 @@ class Statements(Struct):
     tolerance_pct: float | None = None
 
     def add(self, desk: Desk, stated: TargetsStated) -> None:
-        """Take the targets that have changed."""
+        """Queue the strategy's changed target positions for publishing."""
         self.unit, self.tolerance_pct = stated.unit, stated.tolerance_pct
         for target in stated.targets:
             name = target.instrument
@@ -63,7 +63,7 @@ class Statements(Struct):
         return _withdraws_entry(desk, known, unsent) and not _withdraws_entry(desk, known, target)
 
     def answer(self, desk: Desk) -> TargetsStated:
-        """Return the answer to the desk's last entry."""
+        """Return the event to publish, with all target positions that the journal has not yet confirmed."""
         book, names = desk.book.name, sorted(self.unsent.keys() & desk.holdings.keys())
         targets = self.unconfirmed[desk.seq] = tuple(_unless_ended(desk, *each) for each in self._of(names))
         if len(self.unconfirmed) > MAX_UNCONFIRMED:
@@ -84,7 +84,7 @@ class Statements(Struct):
         return [each for name in names for each in (self.ahead.get(name), self.newest[name]) if each]
 
     def confirm(self, journaled: TargetsStated) -> list[str]:
-        """Take an answer that the desk has accepted. Return the instruments in which ours differs, and restate those.
+        """Compare journaled targets with ours. Return the instruments that differ, and queue ours for them again.
 
         Reasons are not compared: they show indicators, whose last digits may differ between machines.
         """
@@ -101,7 +101,7 @@ class Statements(Struct):
         return differing
 
     def take_missed(self, saw: int) -> str:
-        """Return a warning about the entries that the desk has not heard of by its answer to entry `saw`, if any."""
+        """Return a warning about entries that the strategy withdrew by input `saw` before the book received them."""
         counts = {name: sum(withdrawn <= saw for _, withdrawn in own) for name, own in self.missed.items()}
         self.missed = {name: later for name, own in self.missed.items() if (later := [x for x in own if x[0] > saw])}
         names = ", ".join(name if count == 1 else f"{name} ({count} times)" for name, count in counts.items() if count)

@@ -76,7 +76,7 @@ class StrategyHost:
         self._note_rolls([])
 
     def answer(self, closed: Closed, now: int, journal: Journal) -> None:
-        """Take the bars that have closed at a moment, once the desk has seen them all, or none at `moments.due`.
+        """Run the strategy on bars that closed together, or with no bars when the wait for late ones ends.
 
         Whatever the strategy raises is passed on, with a note that names the bar.
         """
@@ -116,9 +116,9 @@ class StrategyHost:
         return len(self._asked) == 1 and self._asked[0] is not None and self.inputs.follow_from_bars
 
     def run_ahead(self, bars: Iterable[tuple[Bar, int]]) -> tuple[int, Target | None]:
-        """Answer bars that the desk has not seen yet, each with its time, until the target changes.
+        """Run the rule over upcoming bars, ahead of the engine, until its target position changes.
 
-        Return how many that were, and the new target. `state` it once the desk has caught up.
+        Return the number of bars used and the new target. Pass that to `state` once the engine has caught up.
         """
         inputs, answer, count, target = self.inputs, self._rules[0].answer, 0, None
         for bar, now in bars:

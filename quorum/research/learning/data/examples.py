@@ -52,7 +52,7 @@ class Example(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def action(self) -> Action:
-        """The answer of a kind that votes."""
+        """The BUY, SELL or HOLD to learn, for the kinds of example whose answer is a vote."""
         return _ACTIONS[self.answer]
 
 

@@ -212,12 +212,19 @@ def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]
         if isinstance(part, Series):
             yield from _parameter_helps(part, inner)
         elif isinstance(owner, Definition):
-            description = (owner.function.__doc__ or "").partition("Args:")[0]
-            sentences = re.split(r"(?<=\.) ", " ".join(description.split()))
-            said = next((each for each in sentences if f"`{name}`" in each), sentences[0] if path else "")
+            said = _said_about(name, owner.function.__doc__ or "", or_summary=bool(path))
             yield inner, said if said and not path else f"The `{name}` of `{owner.name}`. {said}".strip()
         else:
             yield inner, f"The `{name}` of `{inner.rpartition('.')[0]}`."
+
+
+def _said_about(name: str, docstring: str, *, or_summary: bool) -> str:
+    """Return a parameter's entry under `Args`, or else the first sentence that names it, or else the summary."""
+    description, _, arguments = docstring.partition("Args:")
+    if entry := re.search(rf"(?m)^( +){name}: (.*(?:\n\1 .*)*)", arguments):
+        return " ".join(entry[2].split())
+    sentences = re.split(r"(?<=\.) ", " ".join(description.split()))
+    return next((each for each in sentences if f"`{name}`" in each), sentences[0] if or_summary else "")
 
 
 def changed_book(book: Book, change: Change, rule_file: Code | None = None, named: Collection[Code] = ()) -> Book:

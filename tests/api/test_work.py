@@ -106,6 +106,8 @@ def test_every_rule_can_be_drafted_and_every_help_is_a_sentence(desk: Desk) -> N
     for each in options["settings"] + [x for rule in options["rules"] for x in rule["parameters"]]:
         text = each["description"]
         assert (not text[0].islower(), text[-1], "likewise" in text.lower()) == (True, ".", False), each
+    helps = {x["description"] for rule in options["rules"] for x in rule["parameters"]}
+    assert "The `period` of `rsi`. Smoothing period, in bars; at least 2." in helps
     for rule in ("none", "ema_cross", "risk_parity", "portfolio_vote"):
         draft = {"base": "archive", "rule": rule, "models": ["trend"] if rule == "none" else None}
         assert "replay" not in desk.client.post("/api/v1/drafts", json=draft).json()["errors"]

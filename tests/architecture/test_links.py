@@ -21,7 +21,12 @@ def is_broken(target: str, source: Path, folder: Path) -> bool:
 
 
 def test_no_link_is_broken() -> None:
-    pages = [*ROOT.glob("*.md"), *ROOT.glob("[!.]*/README.md"), *(ROOT / "docs").rglob("*.md")]
+    pages = [
+        *ROOT.glob("*.md"),
+        *ROOT.glob("[!.]*/README.md"),
+        *ROOT.glob("tests/*/README.md"),
+        *(ROOT / "docs").rglob("*.md"),
+    ]
     links = [(page, target) for page in pages for target in LINK.findall(page.read_text("utf-8"))]
     assert len(links) > 100
     assert [f"{page.name}: {target}" for page, target in links if is_broken(target, page, page.parent)] == []

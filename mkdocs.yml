@@ -43,6 +43,10 @@ nav:
           - guides/data.md
           - guides/instruments.md
           - guides/corporate-actions.md
+          - guides/series.md
+          - guides/history.md
+          - guides/universes.md
+          - guides/order-books.md
           - guides/producing.md
           - guides/feeds.md
           - guides/lake.md
@@ -53,6 +57,8 @@ nav:
           - guides/models.md
           - guides/questions.md
           - guides/prompts.md
+          - guides/voters.md
+          - guides/agents.md
           - guides/documents.md
           - guides/arena.md
           - guides/training.md
@@ -60,9 +66,9 @@ nav:
           - guides/paper.md
           - guides/server.md
           - guides/phone.md
-          - explanation/months.md
           - guides/live.md
           - guides/compose.md
+          - faust.md
           - guides/control.md
           - guides/venues.md
           - guides/first-live-day.md
@@ -71,6 +77,7 @@ nav:
           - guides/ui.md
       - Operations:
           - guides/operations.md
+          - guides/audit.md
           - guides/security.md
           - guides/own-cluster.md
           - guides/deploying.md
@@ -84,6 +91,7 @@ nav:
           - runbook/no-kafka.md
           - runbook/lost-topic.md
           - runbook/forged-records.md
+          - runbook/missed-trades.md
           - runbook/no-venue.md
           - runbook/broken-invariant.md
           - runbook/changed-shares.md
@@ -106,9 +114,6 @@ nav:
       - reference/risk.md
       - reference/orders.md
       - reference/calendars.md
-      - guides/series.md
-      - guides/history.md
-      - guides/universes.md
       - reference/indicators.md
       - reference/models.md
       - reference/feeds.md
@@ -116,10 +121,7 @@ nav:
       - reference/importing.md
       - reference/statistics.md
       - reference/other-engines.md
-      - guides/voters.md
-      - guides/agents.md
       - reference/simulated-exchange.md
-      - guides/order-books.md
       - reference/currencies.md
       - reference/metrics.md
       - reference/api.md
@@ -134,13 +136,12 @@ nav:
       - reference/paper-resources.md
   - Explanation:
       - explanation/architecture.md
-      - guides/audit.md
       - explanation/voting.md
       - explanation/defences.md
       - explanation/lessons.md
       - explanation/executor.md
-      - faust.md
       - explanation/faults.md
+      - explanation/months.md
       - explanation/aws-services.md
       - explanation/results.md
       - Decisions:

@@ -59,6 +59,11 @@ CANCEL_IT = (
     "The log was restored from a backup, or a copy of this book runs elsewhere. End any copy, then cancel the order at"
     " the venue: the executor places the stop that its log has. Or close the position with `quorum control kill`."
 )
+MAY_HAVE_FILLED = (
+    "The venue no longer knows one of the book's orders. Check the position and its stop there now. If the statement"
+    " shows that the order has filled, use `quorum venue check --missed-trades` (docs/runbook/missed-trades.md)."
+    " Otherwise undo the transfer or trade, or take the position out of the book with `quorum control write-off`."
+)
 LOST_FILLS = (
     "The log was restored from a backup, topic `fills` has lost records, or a copy of this book runs elsewhere."
     " Leave a stop at the venue while its position is open: the executor can neither protect nor close what its log"
@@ -199,6 +204,7 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
             "Look in the venue's history for a transfer or a trade, and undo it."
             " Or take the position out of the book with `quorum control write-off`."
         )
+        advice = MAY_HAVE_FILLED if may_be_ours else advice
         text = f"the book holds {plain(inst.position)}, the venue {plain(held)}"
         if by_owner:
             text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
@@ -322,7 +328,7 @@ def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:
             text = f"order {name} has filled {plain(placed.reported)}, but its trades add up to {plain(placed.booked)}"
             advice = (
                 "Check the position and its stop at the venue now, "
-                "then see Missing trades in docs/explanation/executor.md."
+                "then book the trades with `quorum venue check --missed-trades` (docs/runbook/missed-trades.md)."
             )
             yield Difference("trades", key, text, advice)
         elif placed.status in ("sent", "canceling") and _awaited_since(placed) < long_ago - RECONCILE_NS:

@@ -1,4 +1,4 @@
-"""Books fills, fees and funding from the venue's trade history, which is the only source of fills.
+"""Books fills, fees and funding from the venue's trade history, or from a statement once that has expired.
 
 Event ids are derived from that history, so a trade is booked once however often it is listed. A trade from none of the
 book's orders belongs to the account's owner. It is booked only as far as it eats into the book's own position.
@@ -15,7 +15,7 @@ from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.actions import awaits_split
-from quorum.agents.executor.log import report, signal, start, write
+from quorum.agents.executor.log import accept, report, signal, start, write
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
     OVERLAP_NS,
@@ -144,6 +144,19 @@ def book_trades(state: State, inst: InstrumentState) -> None:
     for placed in list(inst.live.values()):
         if placed.booked >= (placed.reported if placed.status == "ending" else placed.placement.quantity):
             signal(state, placed, "trades_add_up")
+
+
+def book_missed(state: State, inst: InstrumentState, trade: TradeReport, placed: Placed) -> None:
+    """Book a trade that the venue no longer lists, and that an operator has copied from a statement."""
+    accept(state, placed.order)
+    if trade.quantity >= placed.left:
+        record_attached(state, inst, placed, placed.placement.quantity)
+    _book(state, inst, fill_id(state, inst, trade.id), trade, placed)
+
+
+def fill_id(state: State, inst: InstrumentState, trade: str) -> str:
+    """Return the id of the event that books the venue's trade with this id."""
+    return _event_id(state, inst, "fill", trade)
 
 
 def record_attached(state: State, inst: InstrumentState, entry: Placed, quantity: Decimal) -> None:

@@ -77,7 +77,7 @@ variable "feeds" {
 }
 
 variable "real_accounts" {
-  description = "Accounts that trade REAL MONEY. The book's file is BOOK.yaml; `secrets` are its keys' variables."
+  description = "Accounts that trade REAL MONEY. The book's file is BOOK.yaml; `secrets` are its keys' variables, including a QUORUM_VENUE_*_SECRET for IB and MetaTrader."
   type = list(object({
     book                = string
     venue               = string

@@ -65,6 +65,11 @@ class Signer:
         reported = _reported(believed)
         return believed, [_report(each, now) for each in forged if _fingerprint(each) not in reported]
 
+    def is_current(self, fills: Iterable[ExecutorRecord]) -> bool:
+        """Return whether the newest signature at this venue, if there is one, was made with this secret."""
+        signed = _once(each for each in fills if each.signature and each.key.partition("@")[2] == self._venue)
+        return not signed or self._is_own(signed[-1])
+
     def _signature(self, record: Event) -> str:
         return hmac.digest(self._key, _content(record), "sha256")[:SIGNATURE_BYTES].hex()
 

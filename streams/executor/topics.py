@@ -18,7 +18,7 @@ from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import Order
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import decode
-from quorum.schemas.errors import KafkaError, RefusedError
+from quorum.schemas.errors import KafkaError, RefusedError, SecretError
 from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted, RequestCopied
@@ -164,6 +164,14 @@ def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | Non
     await_commits(kafka, EXECUTORS, 0)
     reports = (read_own(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
     return next((each for each in reports if each is not None and (each.book, each.venue) == (book, venue)), None)
+
+
+def require_current_secret(kafka: Kafka, book: str, venue: str, secret: str) -> None:
+    """Raise SecretError unless the executor signs with this secret. A record signed with another would lock it out."""
+    await_commits(kafka, FILLS, partition_of(book))
+    fills = read_events(kafka, FILLS, partition_of(book), Event)
+    if not Signer(venue, secret).is_current(x for x in fills if isinstance(x, ExecutorRecord) and x.book == book):
+        raise SecretError(f"the executor of {book} at {venue} signs with another secret; use the one that it used last")
 
 
 def _belongs(event: Event, topic: str, book: str) -> bool:

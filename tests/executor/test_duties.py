@@ -15,7 +15,7 @@ from quorum.agents.executor.state import sealed
 from quorum.agents.settings import continued
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import CancelRequested, OrderAnswer, OrderFilled, OrderRequested
-from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.events.targets import Leg, Levels, Target, TargetsStated
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import compare
@@ -350,23 +350,11 @@ def test_a_difference_is_reported_once_and_only_if_it_lasts(lasts_s: int, report
     assert case.differences() == reported
 
 
-def test_missing_trades_are_reported_and_an_operator_can_supply_them() -> None:
+def test_missing_trades_are_reported() -> None:
     case = Case()
     vars(case.venue)["trades"] = lambda *_: []
     case.long().run(80)
     assert (case.differences(), case.last()) == (["trades"], "OrderAccepted")
-    fill = {
-        "order": "entry",
-        "side": "buy",
-        "quantity": D(2),
-        "price": D(100),
-        "fee": D("0.2"),
-        "leaves_quantity": D(0),
-    }
-    case.fills.append(OrderFilled(**case.envelope("by hand") | fill, cause=case.written(PlacementStarted)[0].id))
-    case.restart()
-    case.run(80)
-    assert (case.differences(), case.stops()) == (["trades"], [(2, 90)])
 
 
 def test_comparing_shows_missed_fills_and_differences_and_changes_nothing() -> None:

@@ -13,7 +13,7 @@ from quorum.agents.executor import log
 from quorum.agents.executor.reconcile import KEEP_STOP
 from quorum.connectors.venues.credentials import Credentials, signing_secret
 from quorum.schemas.base import Event
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import UPCASTERS, encode
 from quorum.schemas.errors import KafkaError, SecretError
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
@@ -25,6 +25,7 @@ from quorum.schemas.events.execution import (
     ReleaseRequested,
 )
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted, RequestCopied
+from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.executor.signatures import Signer
 from tests.agents.builders import BTC
 from tests.executor.signing_topics import SigningTopics
@@ -193,3 +194,10 @@ def test_old_orders_and_fills_that_are_published_again_trade_nothing(
     case.orders += list(case.orders)
     case.run(20)
     assert (len(case.engine.orders), case.stops(), case.differences()) == (8, [(2, 90)], [])
+
+
+def test_an_upgrade_does_not_change_the_bytes_that_were_signed() -> None:
+    """Records are checked as they encode today. Before one gets an upcaster, the check must use its original bytes."""
+    signed = [kind for kind, topic in TOPIC_OF.items() if topic == FILLS]
+    assert all(kind.__struct_config__.omit_defaults for kind in signed)
+    assert not {kind.__name__ for kind in signed} & {name for name, _ in UPCASTERS}

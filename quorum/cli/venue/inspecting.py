@@ -1,18 +1,26 @@
-"""`quorum venue check`: reads an account, and changes nothing."""
+"""`quorum venue check`: reads an account, and changes nothing there."""
 
 from __future__ import annotations
 
-from contextlib import closing
+import time
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.live_connection import log_of
+from quorum.cli.live_connection import cluster, log_of
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
+
+if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
+    from quorum.streams.event_log import EventLog
+    from quorum.streams.executor.driver import Log
 
 
 def check(
@@ -20,10 +28,15 @@ def check(
     which: Annotated[
         str,
         typer.Argument(
-            help="A book with `accounts`; with --reconcile, also a running book's name.", metavar="BOOK.yaml"
+            help="A book with `accounts`; with --reconcile or --missed-trades, also a running book's name.",
+            metavar="BOOK.yaml",
         ),
     ],
     reconcile: Annotated[bool, typer.Option("--reconcile", help="Compare a running book with its account.")] = False,
+    missed_trades: Annotated[
+        Path | None, typer.Option(help="Book trades that the venue no longer lists.", metavar="FILE.csv")
+    ] = None,
+    confirm: Annotated[str, typer.Option(help="Pass the book's name to book the missed trades.", metavar="BOOK")] = "",
     venue: VenueName = "",
     url: Url = "",
     cannot_withdraw: CannotWithdraw = False,
@@ -39,6 +52,10 @@ def check(
     difference, and the exit code is 1 if there is any. The book can keep trading meanwhile. An order in flight may look
     like a difference, so run the command again to be sure.
 
+    With --missed-trades, the command checks trades from a broker's statement against the log and the account, and with
+    --confirm it books them. Stop the executor first. The file's columns are trade, order, time, quantity, price and
+    fee; see docs/runbook/missed-trades.md.
+
     API keys are read from environment variables that are named after the exchange, such as QUORUM_VENUE_BINANCE_KEY and
     QUORUM_VENUE_BINANCE_SECRET.
 
@@ -51,6 +68,12 @@ def check(
     from quorum.storage.book.files import inspect_book
     from quorum.streams.executor.account_checks import check_account
 
+    if missed_trades:
+        refuse_options(ctx, "--missed-trades", "reconcile", "cannot_withdraw")
+        book, _, name, event_log = _running(ctx, which, venue, overrides)
+        _book_missed(book, name, url, event_log, missed_trades, confirm)
+        return
+    refuse_options(ctx, "a check without --missed-trades", "confirm")
     if reconcile:
         refuse_options(ctx, "--reconcile", "cannot_withdraw")
         _reconcile(ctx, which, venue, url, overrides)
@@ -65,11 +88,10 @@ def check(
         fail()
 
 
-def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: Overrides) -> None:
-    from quorum.connectors.venues.adapter_choice import open_venue
-    from quorum.connectors.venues.credentials import credentials_of
+def _running(ctx: typer.Context, which: str, venue: str, overrides: Overrides) -> tuple[Book, Book, str, EventLog]:
+    """Return the book that was named, its running version, the account's name and the log."""
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.account_checks import disagreement, reconciliation
+    from quorum.streams.executor.account_checks import disagreement
     from quorum.streams.journal.registry import loaded_registry
 
     from_file = inspect_book(Path(which), overrides) if "." in which else None
@@ -83,11 +105,64 @@ def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: 
     name = chosen(book, venue)
     if reason := disagreement(book, name, registry):
         raise BookError(reason)
+    return book, registry.book(book.name), name, event_log
+
+
+def _book_missed(book: Book, name: str, url: str, event_log: EventLog, statement: Path, confirm: str) -> None:
+    from quorum.connectors.venues.adapter_choice import open_venue
+    from quorum.connectors.venues.credentials import credentials_of
+    from quorum.schemas.events.execution import OrderFilled
+    from quorum.streams.executor.missed_trades import read_statement, records_of
+
+    trades, account, is_confirmed = read_statement(statement), book.accounts[name], confirm == book.name
+    with closing(open_venue(book, name, credentials_of(account), url)) as opened:
+        lacking = partial(records_of, trades, book.name, account, opened, time.time_ns)
+        records = lacking(event_log.executions(book.name)[0])  # first, so that a wrong file disturbs no executor
+        if records and is_confirmed:
+            with _as_executor(book, name, event_log) as log:
+                if records := lacking(list(log.read())):
+                    log.append(records)
+    fills = [each for each in records if isinstance(each, OrderFilled)]
+    for fill in fills:
+        fee = f"{'REBATE' if fill.fee < 0 else 'fee'} {abs(fill.fee):f}"
+        verb = "booked" if is_confirmed else "would book"
+        say(f"{verb}: {fill.side} {fill.quantity:f} {fill.key} at {fill.price:f}, {fee}")
+    if len(fills) < len(trades):
+        say(f"already booked: {len(trades) - len(fills)} of {len(trades)}")
+    if fills and not is_confirmed:
+        fail(f"nothing was written; a fill cannot be undone, so check prices and fees, then add --confirm {book.name}")
+    say(f"start the executor, then check positions and stops with `quorum venue check --reconcile {book.name}`")
+
+
+@contextmanager
+def _as_executor(book: Book, name: str, event_log: EventLog) -> Iterator[Log]:
+    """Become the only writer of an account's fills: by the folder's lock, or on Kafka by fencing off the executor."""
+    from quorum.connectors.venues.credentials import credentials_of, signing_secret
+    from quorum.streams.embedded.executor import DriverLog
+    from quorum.streams.embedded.log import EmbeddedLog
+
+    if isinstance(event_log, EmbeddedLog):
+        with event_log.store.owned():
+            yield DriverLog(event_log.store, time.time_ns, name)
+        return
+    from quorum.streams.executor.topics import FencedLog, require_current_secret
+
+    kafka, secret = cluster(), signing_secret(book.accounts[name], credentials_of(book.accounts[name]))
+    require_current_secret(kafka, book.name, name, secret)
+    yield FencedLog(kafka, book.name, name, secret)
+
+
+def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: Overrides) -> None:
+    from quorum.connectors.venues.adapter_choice import open_venue
+    from quorum.connectors.venues.credentials import credentials_of
+    from quorum.streams.executor.account_checks import reconciliation
+
+    book, running, name, event_log = _running(ctx, which, venue, overrides)
     account = book.accounts[name]
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
         remarks, agrees = reconciliation(book, name, opened, event_log)
     say(*remarks)
-    is_applied = account.other_holdings == registry.book(book.name).accounts[name].other_holdings
+    is_applied = account.other_holdings == running.accounts[name].other_holdings
     if not is_applied:
         say(
             f"not applied: {which} and the running book differ in `other_holdings`\n"

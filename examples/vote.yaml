@@ -8,7 +8,7 @@ text: {keys: [BTC]}
 
 models:
   claude: {kind: anthropic, model_id: claude-haiku-4-5}
-  gpt: {kind: openai, model_id: gpt-5-mini}
+  gpt: {kind: openai, model_id: gpt-5.4-mini}
 analysts: {models: [claude, gpt], every_min: 360, on_news: false}
 consensus: {agree: 2}
 budget: {per_day_usd: 1}

@@ -69,7 +69,11 @@ def test_an_entry_is_booked_once_and_gets_its_stop(forgets: str, alerts: list[st
     if alerts:
         assert position_after_start(case) == 0
     assert supply(case, trade)
-    assert (position_after_start(case), case.stops(), case.differences()) == (2, [(2, 90)], alerts)
+    assert (position_after_start(case), case.stops(), case.differences()) == (
+        Decimal(2),
+        [(Decimal(2), Decimal(90))],
+        alerts,
+    )
     assert supply(case, trade) == []
     with pytest.raises(QuorumError, match="already booked"):
         supply(case, replace(trade, price=Decimal(97)))
@@ -80,9 +84,9 @@ def test_an_entry_is_booked_once_and_gets_its_stop(forgets: str, alerts: list[st
 def test_an_entry_that_the_executor_has_given_up_is_booked_and_can_be_closed() -> None:
     case = resting()
     trade = overnight(case, 98)
-    assert (position_after_start(case), case.differences()) == (0, ["position"])
+    assert (position_after_start(case), case.differences()) == (Decimal(0), ["position"])
     supply(case, trade)
-    assert (position_after_start(case), case.held(), case.differences()) == (2, 2, ["position"])
+    assert (position_after_start(case), case.held(), case.differences()) == (Decimal(2), Decimal(2), ["position"])
     assert case.stops() == [(2, 90)]
     case.exit()
     assert case.held() == 0
@@ -91,9 +95,14 @@ def test_an_entry_that_the_executor_has_given_up_is_booked_and_can_be_closed() -
 def test_a_stop_that_has_filled_leaves_the_book_flat() -> None:
     case = Case(KIND).long()
     trade = overnight(case, 89)
-    assert (position_after_start(case), case.differences()) == (2, ["position"])
+    assert (position_after_start(case), case.differences()) == (Decimal(2), ["position"])
     supply(case, trade)
-    assert (position_after_start(case), case.held(), case.stops(), case.differences()) == (0, 0, [], ["position"])
+    assert (position_after_start(case), case.held(), case.stops(), case.differences()) == (
+        Decimal(0),
+        Decimal(0),
+        [],
+        ["position"],
+    )
 
 
 @pytest.mark.parametrize(

@@ -79,4 +79,6 @@ def test_a_trade_is_booked_once(
     assert "booked: buy 1" in run("--confirm", "real")
     assert "already booked" in run("--confirm", "real")
     fills = [each for each in own_log().read() if isinstance(each, OrderFilled)]
-    assert [(each.cause, each.quantity, each.price, each.fee) for each in fills] == [(order, 1, PRICE, Decimal("0.1"))]
+    assert [(each.cause, each.quantity, each.price, each.fee) for each in fills] == [
+        (order, Decimal(1), PRICE, Decimal("0.1"))
+    ]

@@ -277,5 +277,5 @@ def test_a_cancel_stays_unanswered_if_the_data_ends_before_the_next_bar() -> Non
     pause = BookPaused(id="p", key="days", occurred_at=noon, observed_at=noon, operator="ann")
     events = market(names, (pause,), last_day=3).events
     [sent] = [event for event in events if isinstance(event, CancelRequested)]
-    kinds: list[type] = [type(event) for event in events if getattr(event, "order", "") == sent.order]
-    assert kinds == [OrderAccepted, CancelRequested]
+    kinds = [type(event).__name__ for event in events if getattr(event, "order", "") == sent.order]
+    assert kinds == ["OrderAccepted", "CancelRequested"]

@@ -62,7 +62,7 @@ class BookLog(ABC):
     """The history of some books, which can be read from its beginning."""
 
     where: str
-    """Name of the place in messages."""
+    """The log's location, as shown in messages."""
 
     @abstractmethod
     def events(self, topic: str, book: str) -> Iterator[Event]:
@@ -80,7 +80,7 @@ class EventLog(BookLog):
 
     @abstractmethod
     def deployment(self) -> str:
-        """Return the unique name for which commands are signed."""
+        """Return the unique id of this deployment. Command signatures include it, so they are valid nowhere else."""
 
     def why_failed(self, part: str, error: BaseException) -> str:
         """Return why a part of a worker has ended, or an empty string if it has crashed."""
@@ -101,7 +101,7 @@ class EventLog(BookLog):
 
     @abstractmethod
     def submit(self, command: Command, until: float) -> Outcome:
-        """Write a command, and wait for its journal entry or its refusal until this monotonic time, in s."""
+        """Write a command, and wait until it is journaled or refused. `until` is a `time.monotonic()` deadline."""
 
     # Reading
 
@@ -130,12 +130,14 @@ class EventLog(BookLog):
 
     @abstractmethod
     def watcher(self, newest: Mapping[str, int] | None = None) -> Watcher:
-        """Return a watcher of the topics in `newest`, which says how many records of each are enough."""
+        """Return a reader of the books' current state. `newest` maps each topic to how many recent records to read."""
 
     @abstractmethod
     def follower(self, history_s: float) -> Follower:
-        """Return a follower that keeps the market data and texts of this many seconds."""
+        """Return a reader that keeps each book's timeline up to date, with `history_s` seconds of market data and
+        texts.
+        """
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
-        """Return a book's orders followed by a real venue's answers, and what does not fit among them."""
+        """Return a book's orders followed by the real venue's answers, and the inconsistencies found among them."""
         return [*self.events(ORDERS, book), *self.events(FILLS, book)], []

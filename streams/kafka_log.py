@@ -56,7 +56,7 @@ MAX_DISORDER_NS = 10 * NS_PER_MIN
 
 
 class KafkaLog(EventLog):
-    """It connects with each call, and keeps no connection."""
+    """The event log on Kafka. Each call opens its own connection, and none is kept between calls."""
 
     errors = (KafkaError, KafkaException)
 
@@ -114,9 +114,10 @@ class KafkaLog(EventLog):
                 yield _events_in(block, topic, book)
 
     def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
-        """A stream counts as new if it is not among the last `MAX_SEARCHED` records of any partition.
+        """Yield recent market data and texts of these streams, newest first.
 
-        All are searched, because a key moves when partitions are added, and leaves older records behind.
+        Only the last `MAX_SEARCHED` records of each partition are searched. Every partition is searched, because adding
+        partitions moves a key and leaves its older records behind.
         """
         places = current_places(self.kafka, (TOPIC_OF[kind] for kind, _ in streams))
         used = [place for place, (low, high) in bounds_of(self.kafka, places).items() if high > low] if places else []
@@ -144,7 +145,7 @@ class KafkaLog(EventLog):
         return read_journal(self.kafka, book, start)
 
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
-        """Search one partition after the other."""
+        """Yield the events of these types that contain one of the byte strings `marks`, one partition at a time."""
         topic = TOPIC_OF[types[0]]
         for place in self._reachable(current_places(self.kafka, TARGET_TOPICS if topic == TARGETS else [topic])):
             read = 0

@@ -41,14 +41,17 @@ NOTICES, PORTFOLIO = TOPIC_OF[NoticeQueued], TOPIC_OF[EquityMarked]
 SCANNED = ("alerts", "risk-decisions", PORTFOLIO)
 """Topics whose events are reported. A new worker continues where the last one stopped."""
 FIRST_SCAN_NS = 60 * NS_PER_MIN
-"""How far the very first worker looks back."""
+"""How far back, in ns, to look for events to report when no alerts worker has run before."""
 POLL_S = 0.5
 CHECK_S = 2.0
 PROBE_S = 5.0
 HEARTBEAT_S = 60.0
 SUMMARY_RETRY_S = 60.0
 LISTENER_END_S = 1.0
-"""A stop does not wait for the end of a long poll. Telegram gives the next worker what that brings."""
+"""Seconds that a shutdown waits for the Telegram listener.
+
+It does not wait for a long poll to end, because Telegram delivers those messages to the next worker.
+"""
 MARKS_NS = LOSS_WINDOW_NS + 60 * NS_PER_MIN
 """How far every worker reads `portfolio` back, to measure losses."""
 READ = (*SCANNED, BOOKS, JOURNAL, PROGRESS, EXECUTORS)

@@ -1,4 +1,7 @@
-"""What each command in a chat does, and its reply. `chat_listener.py` has decided that its sender may give it."""
+"""Carries out the commands sent in a Telegram chat and writes the replies.
+
+`chat_listener.py` has already checked that the sender is allowed to give them.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ MENU = {
 }
 HELP = "\n".join([*(f"/{verb} - {text}" for verb, text in MENU.items()), "Of several books, name one: /pause BOOK"])
 WAIT_S = 10.0
-"""Longest wait for a command's effect, after which the reply says how far it has come."""
+"""Seconds to wait for a command to take effect. After that, the reply reports the stage that it has reached."""
 
 
 class Reply(NamedTuple):
@@ -47,7 +50,7 @@ class _KillQuestion(NamedTuple):
 
 
 class ChatCommands:
-    """Carries out requests in the name of their users."""
+    """Carries out chat commands on behalf of the users who sent them."""
 
     def __init__(self, event_log: EventLog, registry: Registry, operators: dict[int, str]) -> None:
         """`operators` has the name of each user."""

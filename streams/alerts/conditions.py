@@ -28,12 +28,12 @@ from quorum.streams.ops.book_view import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 
 LOSS_WINDOW_NS = NS_PER_DAY + NS_PER_MIN
-"""A day, and a margin so that yesterday's mark at the same hour counts."""
+"""Period over which losses are measured, in ns: a day, plus a minute to include yesterday's equity sample."""
 _PRICES = frozenset(kind.__name__ for kind in MARKET_EVENTS)
 
 
 class Problem(NamedTuple):
-    """A condition that holds now. `incident` names it for as long as it lasts."""
+    """Something that is wrong right now. `incident` is an id that stays the same for as long as the problem lasts."""
 
     incident: str
     kind: NoticeKind
@@ -55,7 +55,7 @@ _entries = msgspec.json.Decoder(_Entry).decode_lines
 
 
 class Conditions:
-    """What the topics show about the books."""
+    """Tracks each book's prices, progress and equity, in order to find problems that no event reports."""
 
     def __init__(self, loss_pct: float) -> None:
         self._loss_pct, self._overview = loss_pct, Overview()
@@ -84,7 +84,11 @@ class Conditions:
                 marks.popleft()
 
     def problems(self, books: Iterable[Book], incidents: Mapping[str, NoticeQueued], now: int) -> Iterator[Problem]:
-        """Yield what is wrong at `now`. `incidents` are open: they last until there is proof that they have ended."""
+        """Yield the problems that the books have at `now`, in ns.
+
+        `incidents` are the problems already reported, by name. Each continues until there is evidence that it has
+        ended.
+        """
         for book in books:
             view = self._overview.books.get(book.name) or BookView(book=book.name)
             stops = [each for each in incidents.values() if each.kind == "stopped" and each.book == book.name]
@@ -147,7 +151,11 @@ def _missing_workers(view: BookView, now: int, *, is_stopped: bool) -> Iterator[
 
 
 class Incidents:
-    """Opens an incident once its problem has lasted for the grace time, and resolves it once it was gone as long."""
+    """Turns lasting problems into alerts.
+
+    An incident opens when its problem has lasted for the grace period, and is resolved when the problem has been absent
+    for the same period.
+    """
 
     def __init__(self, outbox: Outbox, grace_s: int) -> None:
         self._outbox, self._grace_ns = outbox, grace_s * NS_PER_S

@@ -22,7 +22,7 @@ from quorum.streams.supervision import Part, Threads, Turns
 IDLE_S = 0.25
 LONGEST_PAUSE_S = 60
 LONGEST_RETRY_AFTER_S = 300
-"""A service that asks for a longer pause is tried again after this, because critical alerts may be waiting."""
+"""Upper limit, in seconds, on a retry delay that a service asks for, because critical alerts may be waiting."""
 END_S = 15.0
 """Seconds to wait for sends that are under way, so that a clean stop repeats nothing."""
 ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"])
@@ -32,7 +32,7 @@ log = getLogger("quorum.alerts")
 
 
 class Dispatch(NamedTuple):
-    """The routes, and what is needed to follow them."""
+    """Everything needed to deliver alerts: the routing rules, the open channels and the heartbeat URL."""
 
     routes: Routes
     channels: Mapping[str, Channel]
@@ -40,7 +40,7 @@ class Dispatch(NamedTuple):
 
 
 class Courier(Part):
-    """Delivers to one channel, and retries until it accepts."""
+    """Delivers alerts to one channel, and retries each until the channel accepts it."""
 
     def __init__(self, name: str, dispatch: Dispatch, outbox: Outbox, clock: Callable[[], int] = time.time_ns) -> None:
         self.name, self._dispatch, self._outbox, self._clock = name, dispatch, outbox, clock

@@ -1,4 +1,4 @@
-"""Words a notice for each fill that a book has booked: whose money it was, what was traded, and why."""
+"""Writes the notification for each fill: whether the money was real, what was traded, and why."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ log = getLogger("quorum.alerts")
 
 
 def fill_notices(event_log: EventLog, book: Book | None, changes: Sequence[PositionChanged]) -> Iterator[NoticeQueued]:
-    """Yield a notice for each fill among one book's `TOLD` bookings. `book` is None if its settings are unknown.
+    """Yield a notification for each fill among one book's position changes, whose reasons must be in `TOLD`.
 
-    Each topic is read once for all of them. What cannot be found there is named as missing.
+    `book` is None if its settings are unknown. The details of all fills are looked up in one pass over each topic, and
+    a notification says so if a detail cannot be found.
     """
     name, causes = changes[0].book, {each.cause for each in changes if each.reason is None}
 

@@ -42,7 +42,7 @@ def notice_of(
 
 
 class Outbox:
-    """One thread adds and commits notices; any thread may deliver or claim them."""
+    """The durable queue of notifications. One thread adds and commits them; any thread may deliver or claim them."""
 
     def __init__(
         self, routes: Routes, record: Callable[[Sequence[Change]], None], history: Iterable[Change | None] = ()
@@ -84,7 +84,10 @@ class Outbox:
         return notice.id in self._notices
 
     def claim(self, notice: NoticeQueued) -> bool:
-        """Record a notice for no channel at once, and return whether it is new. Raises as `mark` does."""
+        """Record a notice immediately without sending it anywhere, so that a repeat is recognized.
+
+        Return False if it was already recorded. Raises if another worker has taken over.
+        """
         if self.has(notice):
             return False
         self._write([notice])
@@ -125,12 +128,12 @@ class Outbox:
         self._swept_at = now
 
     def pending(self, channel: str) -> list[NoticeQueued]:
-        """Return the notices that a channel lacks, oldest first."""
+        """Return the notices that have not yet been delivered to a channel, oldest first."""
         with self._lock:
             return list(self._pending[channel].values())
 
     def unreachable(self) -> list[str]:
-        """Return the channels that lack notices, but are no longer in the routes file."""
+        """Return the channels that have undelivered notices but are no longer in the routes file."""
         with self._lock:
             return [name for name, each in self._pending.items() if each and name not in self.routes.channels]
 

@@ -1,4 +1,7 @@
-"""Queues one summary of each book a day. One that fell due while no worker ran is sent late, with present figures."""
+"""Queues a daily summary of each book.
+
+A summary that was due while no worker ran is sent late, with the figures at the time of sending.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from quorum.streams.ops.overview import PORTFOLIO
 from quorum.streams.ops.status import BookStatus, status_of
 
 MARK_DELAY_NS = 10 * NS_PER_S
-"""An equity mark comes with the first clock entry after its time."""
+"""Time in ns to wait for a scheduled equity sample, which is taken at the first clock tick after it is due."""
 
 
 def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: int) -> None:

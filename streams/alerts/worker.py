@@ -193,7 +193,7 @@ def _change_of(message: Message) -> Change | None:
 
 
 class LakeLag:
-    """Notes where the partitions end, and measures how long the archivers take to get there."""
+    """Detects that the archivers are too far behind Kafka, by timing how long they take to reach a noted end offset."""
 
     def __init__(self, limit_min: int, *, is_late: bool) -> None:
         """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
@@ -202,7 +202,10 @@ class LakeLag:
         self._set_at = 0
 
     def problems(self, progress: Mapping[Place, tuple[int, int]], now: int) -> list[Problem]:
-        """Return the problem, if there is one. `progress` has each partition's archived offset and its end."""
+        """Return one problem if archiving is overdue, or an empty list.
+
+        `progress` maps each partition to its archived offset and its end offset.
+        """
         behind = [place for place, (at, end) in progress.items() if at < min(end, self._goals.get(place, 0))]
         is_overdue = now - self._set_at > self._limit_min * NS_PER_MIN
         if behind:

@@ -34,7 +34,10 @@ from quorum.streams.desk.valuation import MOST_NAMED, value_of
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
 Repeatable = OrderRequested | CancelRequested | ActionApplied
-"""A write-off is not among them: repeated late, it could take another position out of the book."""
+"""The requests that the desk may safely send again.
+
+Write-offs are excluded, because a late repeat could remove a newer position from the book.
+"""
 
 
 class HostState(msgspec.Struct, frozen=True):
@@ -50,9 +53,10 @@ class HostState(msgspec.Struct, frozen=True):
 
 
 def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) -> Iterator[Repeatable]:
-    """Yield the requests among a desk's events that Quorum's executor has not answered, up to the new `entries`.
+    """Yield the desk's requests that still await an executor's answer, counting the answers in `entries`.
 
-    A user's own executor may know an id from `orders` alone, and would place the order twice if that has lost it.
+    Requests to a user's own executor are left out. Such an executor may recognize repeats only from topic `orders`, and
+    would place an order twice if that topic had lost the original.
     """
     for event in events:
         if isinstance(event, Repeatable):
@@ -245,9 +249,10 @@ class BookHost:
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
-        """Return whether this book has emitted the same events as the desk that reported some progress.
+        """Return whether this desk has emitted the same events as the desk that wrote the report `published`.
 
-        Estimates and the state are left out, because they may be absent.
+        The warm-up estimates and the fields that describe positions and orders are not compared, because a report may
+        lack them.
         """
         state = "gross_quantity", "positions", "working_orders", "manual", "locked", "valuation"
         ignored = "bars_needed", "warm_at", *state
@@ -255,7 +260,9 @@ class BookHost:
         return own == published
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
-        """Return the error for a book that this software cannot continue, because it decides differently."""
+        """Build the error for an upgrade in which the new version does not reproduce the old version's last
+        decisions.
+        """
         reason = (
             f"{self.software} decided up to journal entry {published.seq:,} and saved its state at entry {self.seq:,};"
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"

@@ -29,11 +29,14 @@ MAX_OFFSET_DIGITS = 18
 LOOK_BACK_OFFSETS = 256
 """Offsets searched for a state's last entry. A book has a clock entry every second, so it is rarely further back."""
 UPGRADE = "/upgrade"
-"""Ends the key of the state at which the software last changed, so that compaction keeps it beside the newest."""
+"""Key suffix of the snapshot taken at the last software upgrade.
+
+Its separate key keeps Kafka's compaction from replacing it with later snapshots.
+"""
 PIECE = "/piece-"
-"""With a number from 1, ends the keys of the records that continue a state which is too large for one."""
+"""Key suffix of the extra records of a snapshot that is too large for one record: `/piece-1`, `/piece-2`, ..."""
 ENVELOPE_BYTES = 10_000
-"""Room in a record for all but the state."""
+"""Bytes reserved in a snapshot's record for everything except the state itself."""
 log = getLogger("quorum.snapshots")
 
 

@@ -20,7 +20,10 @@ from quorum.streams.ops.book_view import money_of, price_state
 
 
 def standing_of(host: BookHost, progress: JournalProcessed | None) -> Standing | None:
-    """Return how a book stands, given its new `progress`; None if it has made none and has not stopped either."""
+    """Return a book's state and stop prices for the metrics.
+
+    Return None if there is no new `progress` report and the book has not stopped.
+    """
     desk = host.running.desk
     if host.failure is not None:
         state: State = "stopped"

@@ -42,11 +42,14 @@ from quorum.streams.raw_records import Record, refusal
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
 SNAPSHOT_BYTES_A_ROUND = 200_000
-"""A larger state skips rounds. One with 100,000 closed trades would otherwise write over 10 GB a day."""
+"""Bytes that a book's snapshots may average per round of saving.
+
+A book with a larger state is saved less often. With 100,000 closed trades, it would otherwise write over 10 GB a day.
+"""
 SNAPSHOTS_AT_ONCE = 1
 """Books saved between two fetches. The rest of a round waits, because no book decides while one is saved."""
 MAX_JOINED = 100
-"""Number of a book's entries from which joining further records gains nothing."""
+"""Batch size, in entries of one book, at which the desk stops merging journal records. More is no faster."""
 _ROUTINE = frozenset((*MARKET_EVENTS, ClockTicked))
 log = getLogger("quorum.desk")
 

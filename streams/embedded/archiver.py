@@ -25,7 +25,10 @@ from quorum.streams.journal.intake import REMEMBERED_IDS
 from quorum.streams.supervision import Part, Turns
 
 RECENT_NS = 2 * NS_PER_DAY
-"""Age up to which rows stay. Gateway, alerts and web UI look back a little over a day when they start."""
+"""Age in ns up to which events stay in SQLite instead of being archived.
+
+The gateway, the alerts and the web UI read a little over a day of history when they start.
+"""
 SEGMENT_BYTES = 8 << 20
 """Size of a segment's events, which are in memory while it is written."""
 LOOK_S, RETRY_S, PAUSE_S = 10.0, 60.0, 0.005
@@ -55,7 +58,10 @@ class Archiver(Part):
                 yield RETRY_S
 
     def steps(self) -> Iterator[None]:
-        """Do all that is due, and yield between short steps. Raises LogError, StoreError or OSError."""
+        """Archive, delete and upload the rows that are due, yielding between short steps.
+
+        Raises LogError, StoreError or OSError.
+        """
         if not self._is_tidy:
             yield from self._store.prune()  # first, because it makes room
         while self._write_segment():

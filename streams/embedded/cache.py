@@ -30,7 +30,7 @@ log = getLogger("quorum.cache")
 
 
 class Cache:
-    """One reader's state. Only the process that owns the log may save it."""
+    """A saved copy of what one reader has computed from the log. Only the process that owns the log may save it."""
 
     def __init__(self, store: Store, name: str, topics: Sequence[str] = (JOURNAL,)) -> None:
         """The newest row of `topics` is saved too. A log that lacks it is another one, or an earlier backup."""
@@ -38,7 +38,7 @@ class Cache:
         self._code = (this_software().code_sha256 + software_of(*map(import_module, _READERS)).code_sha256).encode()
 
     def load(self) -> Any:  # noqa: ANN401 - what was saved
-        """Return the saved state, or None if there is none that fits."""
+        """Return the saved state, or None if it is missing, damaged, or from other code or another log history."""
         with suppress(Exception):  # unpickling can raise anything, as after the upgrade of a library
             with self._path.open("rb") as file:
                 signature, data = file.read(SIGNATURE_BYTES), file.read()
@@ -58,7 +58,7 @@ class Cache:
         return Unpickler(BytesIO(data)).load()
 
     def save(self, state: object) -> None:
-        """Replace the saved state. If the disk does not take it, the next start only takes longer."""
+        """Replace the saved state. A failed write is only logged, because it merely slows the next start."""
         newest = max(filter(None, map(self._store.last, self._topics)), default=None)
         pickle.dump((newest, state), packed := _Packed())
         data = packed.finish()

@@ -1,4 +1,8 @@
-"""The executor of a real account on an embedded log. The folder's lock makes it the only one, and a seal fences it."""
+"""Runs the executor of a real account for a book whose log is in SQLite.
+
+The lock on the book's folder prevents a second executor. Once the log is sealed for a move to Kafka, this executor can
+record no more orders.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,7 @@ class VenueExecutor(Executing):
 
 
 class DriverLog:
-    """The driver's log: a placement is on the disk before it is sent."""
+    """The executor's log in SQLite. Each order is recorded on disk before it is sent to the venue."""
 
     def __init__(self, store: Store, clock: Callable[[], int], venue: str) -> None:
         self._store, self._clock = store, clock
@@ -70,7 +74,11 @@ class DriverLog:
         self._unsaved = 0
 
     def replayed(self, start: State) -> State:
-        """Continue the saved replay if it began alike, and save it again. The driver's own state is never saved."""
+        """Return the executor's state after replaying the log from `start`.
+
+        A cached replay with the same `start` is continued and saved again. The cache holds only what follows from the
+        log, never the running driver's state.
+        """
         saved: tuple[State, State, list[tuple[type[Event], str]], dict[str, int]] | None = self._cache.load()
         if not saved or saved[0] != start:
             saved = start, deepcopy(start), [], {ORDERS: 0, FILLS: 0}
@@ -102,7 +110,10 @@ class DriverLog:
 
 
 class Halts:
-    """Follows the halts that the desk may not have processed. A repeated one closes only what was decided before it."""
+    """Reads pause and kill commands that the desk may not have processed yet.
+
+    Reading a command twice is harmless, because it affects only what was decided before it was given.
+    """
 
     def __init__(self, store: Store, deployment: str) -> None:
         progress = store.last(PROGRESS)
@@ -115,4 +126,4 @@ class Halts:
                 yield halt
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because this reader holds no connection."""

@@ -35,7 +35,7 @@ class Gateway(Part):
         self._since = clock() - HISTORY_NS
 
     def turns(self) -> Turns:
-        """Answer. Raises LogError if the file fails."""
+        """Answer the book's questions until stopped. Raises LogError if the SQLite file cannot be read or written."""
         with closing(self.open()) as answering, closing(self._log.tail(REQUESTS, since=self._since)) as requests:
             with until_stopped():
                 while True:

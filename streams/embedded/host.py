@@ -42,7 +42,7 @@ from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
-"""Time after a commit for which turns that write only to `_MAY_WAIT` wait for the next one."""
+"""Longest delay, in seconds, of a commit that writes only to the non-urgent topics in `_MAY_WAIT`."""
 _MAY_WAIT = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
 Written = list[tuple[str, Event]]
 """Events to store, each with its topic."""
@@ -51,11 +51,11 @@ log = getLogger("quorum.desk")
 
 @dataclass
 class Uncommitted:
-    """The work of the turns since the last commit."""
+    """What the host has read and produced since its last commit."""
 
     written: Written = field(default_factory=list)
     emitted: list[Event] = field(default_factory=list)
-    """The desk's events among them."""
+    """The uncommitted events that the desk has produced."""
     queued: int = 0
     """Number of records that were read from the inbox."""
     inputs_read: int = 0
@@ -64,7 +64,7 @@ class Uncommitted:
     """The topic of each record that was read."""
 
     def add(self, written: Written, records: Iterable[Record], queued: int, stored: Sequence[Row]) -> None:
-        """Add a turn."""
+        """Add what one iteration of the host's loop has read and produced."""
         self.written += written
         self.topics += (record.topic for record in records)
         self.queued += queued
@@ -114,7 +114,10 @@ class Trading:
             desk.stop(desk.takeover_error(published), now)
 
     def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
-        """Return what follows from entries, and hand the orders to the account at the time of their entry's commit."""
+        """Pass journal entries to the desk and return the events that it produces.
+
+        The paper account receives each order as of the time at which the entry that caused it was committed.
+        """
         emitted = self.desk.feed(entries)
         if self._has_account:
             try:
@@ -139,18 +142,21 @@ class Trading:
         account.advance()
 
     def answers(self, now: int) -> Sequence[Event]:
-        """Return the account's answers that are due, or once the difference that halts the book if it has failed."""
+        """Return the paper account's fills and other answers that are due by `now`, in ns.
+
+        If the account has failed, the next call returns an event that halts the book, and later calls return nothing.
+        """
         differences, self._differences = self._differences, []
         return self.account.release(max(now, self.account.now)) if self._has_account else differences
 
     @property
     def due(self) -> int:
-        """When the account has its next answer, in ns."""
+        """Time of the paper account's next fill or other answer, in ns; `NEVER` if none is pending."""
         return self.account.due if self._has_account else NEVER
 
     @property
     def can_be_saved(self) -> bool:
-        """Whether both are intact. A stopped book keeps its last snapshots."""
+        """Whether the desk and the paper account are both working. If not, their last snapshots are kept."""
         return self.desk.running.desk is not None and self._has_account and not self.desk.failure
 
 
@@ -226,10 +232,10 @@ class Host(Part):
     # One turn
 
     def turn(self, *, is_last: bool = False, may_hold: bool = False) -> None:
-        """Journal the inputs that wait, add a clock entry if one is due, decide, and commit. The last turn saves.
+        """Journal the waiting inputs and any clock tick that is due, run the desk on them, and commit.
 
-        With `may_hold`, a turn on which nobody acts leaves its commit to a later one, and the inputs of other processes
-        may wait for `HOLD_S`.
+        `is_last` also saves the snapshots. With `may_hold`, a turn without urgent output leaves its commit to a later
+        turn, and inputs from other processes may wait up to `HOLD_S`.
         """
         may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
         stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)

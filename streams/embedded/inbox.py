@@ -18,7 +18,10 @@ MAX_WAITING = 50_000
 
 
 class Inbox:
-    """Any thread may put records in. The host takes them out once they are committed, so a failure loses none."""
+    """An in-memory queue of input records, to which any thread may add.
+
+    The host removes records only after committing them, so a failed commit loses none.
+    """
 
     def __init__(self) -> None:
         self.wake = threading.Event()
@@ -40,13 +43,13 @@ class Inbox:
         return offset
 
     def oldest(self, count: int, skipped: int = 0) -> list[Record]:
-        """Return up to `count` records after the first `skipped`. They stay here."""
+        """Return up to `count` records after the first `skipped`, without removing them."""
         with self._changed:
             return list(islice(self._records, skipped, skipped + count))
 
     @property
     def is_awaited(self) -> bool:
-        """Whether somebody waits for a record's removal."""
+        """Whether a thread is waiting in `wait_past` for a record to be committed."""
         return self._awaited >= self._first
 
     def remove(self, count: int) -> None:
@@ -58,7 +61,7 @@ class Inbox:
             self._changed.notify_all()
 
     def close(self) -> None:
-        """Let nobody wait any longer, because no host will take the records."""
+        """Wake all waiting threads, because the host has stopped and will commit no more records."""
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()

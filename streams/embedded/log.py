@@ -62,7 +62,7 @@ WATCHED = (*NEWEST, "signals")
 
 
 class EmbeddedLog(EventLog):
-    """The log of the book that its folder is named after."""
+    """The event log of one book, stored in SQLite in a folder that is named after the book."""
 
     def __init__(self, folder: Path) -> None:
         self.store, self.book, self.where = Store(folder), folder.name, str(folder)
@@ -79,7 +79,7 @@ class EmbeddedLog(EventLog):
 
     @classmethod
     def all(cls) -> list[Self]:
-        """Return the logs in the user's folder whose books are there."""
+        """Return the logs in the user's folder whose books have been started and have not moved to Kafka."""
         return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.has_book]
 
     @classmethod
@@ -251,7 +251,7 @@ class EmbeddedWatcher(Watcher):
 
 
 class EmbeddedFollower(Follower):
-    """Follows the one book of a file."""
+    """Keeps the timeline of a book up to date from its SQLite log."""
 
     def __init__(self, store: Store, history_s: float) -> None:
         super().__init__(history_s)

@@ -24,7 +24,7 @@ from quorum.schemas.errors import LogError, StoreError
 LAKE, MANIFESTS = "lake", "manifests"
 ZSTD_LEVEL = 9
 BATCH_ROWS = 500
-"""Rows that become Python objects at once, which keeps the interpreter from the desk for about a millisecond."""
+"""Rows converted to Python objects per batch. One batch blocks the desk's thread for about a millisecond."""
 _NUMBERS, _NAMES = ("offset", "written_at", "seq", "observed_at"), ("topic", "type", "key")
 
 
@@ -43,9 +43,9 @@ class PartFile(NamedTuple):
     name: str
     sha256: str
     topic: str
-    """`MANIFESTS` for a manifest."""
+    """The topic whose events the file holds, or `MANIFESTS` if the file is a manifest."""
     stream: str
-    """In the journal, inputs other than market data and texts have a file for each of their topics."""
+    """For journal entries other than market data and texts, the input topic that they came from; otherwise empty."""
     segment: int
     """Position at which its segment begins."""
     last: int
@@ -55,7 +55,7 @@ class PartFile(NamedTuple):
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """The positions [first, next) of a book's log, so that its lake can be checked without the log."""
+    """Lists the files that archive the log positions [first, next), so that they can be checked without the log."""
 
     v: int = 1
     book: str
@@ -113,7 +113,7 @@ def rows_of(data: bytes, topic: str) -> list[Row]:
 
 
 class Lake:
-    """The files of one book, in its folder or wherever they have moved. Any thread may use it."""
+    """The archived files of one book, in its own folder or uploaded elsewhere. Any thread may use it."""
 
     def __init__(self, folder: Path) -> None:
         self.local, self.store_at = FolderStore(folder / LAKE), cache(open_store)

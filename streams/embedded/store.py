@@ -36,14 +36,20 @@ from quorum.streams.journal.intake import PUBLIC
 T = TypeVar("T")
 FILE, LOCK = "log.sqlite", "lock"
 FORMAT, FORMAT_WITH_PARTS = 1, 2
-"""A version that knows no parts must refuse a file that has lost rows to them."""
+"""Format versions of the SQLite file, before and after any rows have been archived to Parquet.
+
+The second makes older software, which cannot read the archive, refuse the file.
+"""
 PAGE = 2_000
 """Rows per query. No reader keeps a transaction open, because that would let the write-ahead log grow."""
 POLL_S = 0.1
 """Interval at which a waiting reader looks for the rows of other processes."""
 BUSY_S = 10.0
 CHECK_NS = 100 * NS_PER_MS
-"""Interval at which the owner looks for its files. No second process starts that fast."""
+"""Interval in ns at which the owning process checks that its log and lock files have not been replaced.
+
+A second process cannot start within this time.
+"""
 CHECKPOINT_COMMITS = 32
 """Commits between checkpoints. SQLite's own are several times as large, and run before a commit returns."""
 INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name != PAPER_FILLS)
@@ -53,7 +59,7 @@ _KEYED = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compact
 _KEPT = frozenset({BOOKS, CONTROL, ORDERS, FILLS})
 """Topics that stay here after they are archived. Settings and a real account never depend on another file."""
 OVERLAP_ROWS = 200
-"""Number of each topic's archived rows that stay, so that a look at the end of a quiet topic opens no part."""
+"""Archived rows of each topic that also stay in SQLite, so that reading its newest rows opens no Parquet file."""
 PRUNED_ROWS = 500
 """Rows deleted in one transaction, for which the desk may have to wait."""
 _PARTS = (
@@ -105,7 +111,10 @@ def stream_of(kind: type[Event], key: str = "") -> str | None:
 
 
 class Store:
-    """Any thread may use it. Its methods raise LogError if the file cannot be read or written."""
+    """Reads and writes the events in one book's SQLite file.
+
+    Any thread may use it. Its methods raise LogError if the file cannot be read or written.
+    """
 
     def __init__(self, folder: Path) -> None:
         """Nothing is opened or created yet."""
@@ -131,17 +140,22 @@ class Store:
 
     @property
     def is_moving(self) -> bool:
-        """Whether the file is sealed, and its book does not run elsewhere yet."""
+        """Whether a move to Kafka is unfinished: the file accepts no more events, but the book does not run
+        there yet.
+        """
         return self.exists and bool(self.fact("moved_to")) and not self.fact("arrived")
 
     @property
     def lake_id(self) -> str:
-        """Names this history. A restored backup has its own, so it cannot overwrite what the original has archived."""
+        """The id under which this log is archived.
+
+        A restored backup has its own id, so it cannot overwrite the archive of the original.
+        """
         return str(self.fact("lake_id") or self.fact("id"))
 
     @property
     def is_owned(self) -> bool:
-        """Whether this process decides."""
+        """Whether this process holds the folder's lock, and so is the one that runs the book."""
         return bool(self._owned)
 
     def close(self) -> None:
@@ -150,7 +164,10 @@ class Store:
 
     @contextmanager
     def owned(self, *, wait: bool = False) -> Iterator[None]:
-        """Create the file if it is missing, and be the only process that decides. Raises AlreadyRunningError."""
+        """Hold the exclusive right to run the book during the block, and create the file if it is missing.
+
+        If another process runs the book, raise AlreadyRunningError or, with `wait`, wait for that process.
+        """
         self.folder.mkdir(0o700, parents=True, exist_ok=True)
         with (self.folder / LOCK).open("ab") as lock, (self.folder / "alive").open("ab") as alive:
             try:
@@ -305,7 +322,10 @@ class Store:
         return last
 
     def seal(self, moved_to: str, now: int) -> bool:
-        """Take no more events, unless an input is not in the journal yet. Return whether the file is sealed."""
+        """Close the log to all further events, so that the book can move to the deployment `moved_to`.
+
+        Return False, and leave the log open, if an input has not been journaled yet.
+        """
         with self._writing, self._connection() as connection:
             connection.execute("BEGIN IMMEDIATE")
             read = connection.execute("SELECT value FROM facts WHERE name = 'inputs_read'").fetchone()[0]
@@ -317,7 +337,7 @@ class Store:
         return is_read
 
     def set_fact(self, name: str, value: str) -> None:
-        """Store a fact, also in a sealed file."""
+        """Store a named piece of metadata about the log (see `fact`). This works even after the log is sealed."""
         if self.fact(name) != value:
             self._query("INSERT OR REPLACE INTO facts VALUES (?, ?)", name, value)
 
@@ -329,7 +349,10 @@ class Store:
     # Archiving, which only the owner does
 
     def row_after_bytes(self, first: int, size: int) -> Row | None:
-        """Return the row with which the events from a position on reach a size. Keyed topics are never archived."""
+        """Return the row at which the events from position `first` on add up to `size` bytes; None if they do not.
+
+        Topics that keep only the newest event per key are not counted, because they are never archived.
+        """
         sums = "SELECT position, sum(length(value)) OVER (ORDER BY position) AS size FROM events"
         found = f"SELECT position FROM ({sums} WHERE position >= ? AND +slot IS NULL) WHERE size >= ? LIMIT 1"  # noqa: S608
         return next(map(Row._make, self._query(f"{_SELECT} WHERE position = ({found})", first, size)), None)
@@ -379,7 +402,7 @@ class Store:
         return next((row[0] for row in self._query(f"{sql} LIMIT 1 OFFSET ?", name, last, skipped)), 0)
 
     def relocate(self, file: PartFile) -> None:
-        """Note a file's new place."""
+        """Record that an archived file is now stored at `file.place`."""
         with self._writing:
             self._query("UPDATE parts SET place = ? WHERE name = ?", file.place, file.name)
 
@@ -444,10 +467,10 @@ class Store:
     # Reading
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
-        """Return a fact, or None: `id` or `inputs_read`.
+        """Return a named piece of metadata about the log, or None if it is not set.
 
-        A sealed file has `moved_to` and `sealed_at`, and `arrived` once the book runs there. One with parts has
-        `archived`, and a backup has `lake_id`.
+        Every log has `id` and `inputs_read`. A log sealed for a move to Kafka has `moved_to` and `sealed_at`, and
+        `arrived` once the book runs there. A log with archived rows has `archived`, and a backup has `lake_id`.
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 
@@ -462,7 +485,10 @@ class Store:
         return LogError(f"{self._path}: {what} cannot be read; use the version of Quorum that wrote it")
 
     def page(self, after: Mapping[str, int]) -> list[Row]:
-        """Return the next rows of some topics in order, each topic's after its own position."""
+        """Return up to `PAGE` rows in the order of writing.
+
+        `after` maps each topic to the last position already read.
+        """
         ends: dict[str, int] = {}
         while True:
             sql, values = _page({**after, **ends})
@@ -474,7 +500,7 @@ class Store:
                 return list(islice(merge(self._old_rows({topic: after[topic] for topic in ends}, ends), rows), PAGE))
 
     def pages(self, after: Mapping[str, int]) -> Iterator[list[Row]]:
-        """Yield such pages up to the end."""
+        """Yield the rows that follow each topic's position in `after`, page by page, up to the end of the log."""
         return Cursor(self, after).catch_up()
 
     def entries(self, decode: Callable[[bytes], T], after: int, until: int = _LAST) -> Iterator[list[T]]:
@@ -523,7 +549,10 @@ class Store:
         return Row._make(rows[0]) if rows else None
 
     def position_before(self, topic: str, at: int = _LAST, *, least: int = 0, most: int = _LAST) -> int:
-        """Return the position after which a topic has its rows written since `at`, but between `least` and `most`."""
+        """Return the position after which to read a topic to get the rows written since `at`, in ns.
+
+        The position is adjusted so that at least `least` and at most `most` rows follow it. 0 is the topic's start.
+        """
         newest = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
         sql = f"SELECT position FROM ({newest}) WHERE written_at < ? LIMIT 1"  # noqa: S608
         older = self._query(sql, topic, most, least, at) if at else []
@@ -544,7 +573,7 @@ class AlreadyRunningError(QuorumError):
 
 
 class Cursor:
-    """Reads on in some topics. One thread at a time may use it."""
+    """Reads some topics in order and remembers its position. One thread at a time may use it."""
 
     def __init__(self, store: Store, after: Mapping[str, int], wakes_on: Collection[str] | None = None) -> None:
         """`after` has a position for each topic. A row on one of `wakes_on`, by default on any, ends a wait at once."""
@@ -555,7 +584,10 @@ class Cursor:
         """Monotonic time of the last read, unless more rows are known to wait."""
 
     def read(self, every_s: float = 0.0) -> list[Row]:
-        """Return the next rows, at most `PAGE`. A watching cursor may look for other processes' only `every_s`."""
+        """Return the next rows, at most `PAGE`.
+
+        With `every_s`, rows written by other processes are looked for only once in that many seconds.
+        """
         if (now := time.monotonic()) < self.read_s + every_s:
             return []
         self.read_s = now
@@ -584,7 +616,7 @@ class Cursor:
             self.wake.wait(min(left_s, POLL_S))
 
     def close(self) -> None:
-        """Stop being woken."""
+        """Unsubscribe this cursor from notifications of new rows."""
         self._store.watch(self, is_watching=False)
 
 

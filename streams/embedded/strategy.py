@@ -25,7 +25,7 @@ WAIT_S = 0.5
 
 
 class Strategy(Part):
-    """Answers for the book of a log whose folder this process owns."""
+    """Runs the strategy of a book whose SQLite log this process owns."""
 
     def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int]) -> None:
         self._store = store = event_log.store

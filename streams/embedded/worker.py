@@ -23,7 +23,10 @@ from quorum.streams.supervision import Part, Threads, restart_on_failure, superv
 
 HOST = "desk"
 SWITCH_S = 0.0001
-"""Longest time for which another thread keeps the interpreter from the host, which gives it up at each statement."""
+"""Python's thread switch interval, in seconds.
+
+It is short because the host releases the interpreter lock at each SQL statement, and must get it back quickly.
+"""
 
 
 class Worker:

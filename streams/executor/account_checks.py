@@ -30,8 +30,11 @@ from quorum.streams.journal.registry import Registry
 
 MAX_SKEW_MS = 1_000
 Verdict = Literal["ok", "warning", "failed", "unsafe"]
-"""`failed`: the venue would reject orders. `unsafe`: no executor starts or, if the subject is an instrument, nothing
-is opened in it. Few things are unsafe, because an open position needs its executor."""
+"""The result of an account check.
+
+`failed` means that the venue would reject orders. `unsafe` means that the executor does not start or, for a check of
+one instrument, opens no position in it. Few findings are `unsafe`, because an open position needs its executor.
+"""
 
 
 class Finding(NamedTuple):
@@ -69,7 +72,11 @@ def check_instrument(book: Book, instrument: Instrument, market: Market | None) 
 
 
 def check_access(access: Access, *, cannot_withdraw: bool) -> Iterator[Finding]:
-    """Check key, clock and account. `cannot_withdraw` is the operator's word, for a venue that does not say."""
+    """Check the API key's permissions, the clock's skew and the account's settings.
+
+    `cannot_withdraw` is the operator's assurance that the key cannot withdraw funds, for venues that do not report
+    this.
+    """
     if access.can_trade is None:
         yield Finding("key", "warning", "the venue does not say whether it may trade; the first order will show")
     else:
@@ -118,7 +125,10 @@ def _check_costs(book: Book, market: Market) -> Iterator[Finding]:
 
 
 def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market]) -> Iterator[Finding]:
-    """Check balance, holdings and orders. Without the log, only an order shows that the book has traded."""
+    """Check the account's balances, holdings and open orders against the book.
+
+    The book's log is not read, so only an order at the venue can show that the book has traded before.
+    """
     holdings, account = venue.holdings(), book.accounts[name]
     markets = [market for market in markets if market.status == "trading"]
     for currency in sorted({market.quote for market in markets}):

@@ -29,7 +29,10 @@ from quorum.streams.supervision import Part, Turns, supervise, why_failed
 
 IDLE_S = 0.1
 PATIENCE_NS = NS_PER_S // 2
-"""Time without a step of the driver after which its standby starts. A commit usually takes milliseconds."""
+"""Time in ns for which the driver may be blocked before `Standby` takes over placing stops.
+
+A commit to the log usually takes milliseconds.
+"""
 _logger = logging.getLogger(__name__)
 
 
@@ -48,7 +51,7 @@ class CachingLog(Protocol):
     """A log that need not be read from its start."""
 
     def replayed(self, start: State) -> State:
-        """Return what `core.replayed` makes of a blank state and all records."""
+        """Return the state that results from applying all of the log's records to the blank state `start`."""
 
 
 class Standby(Part):
@@ -70,7 +73,10 @@ class Standby(Part):
 
     @contextmanager
     def relieved(self, state: State) -> Iterator[bool]:
-        """Leave the venue to a driver for a block. Yield whether an order was placed or canceled since the last one."""
+        """Suspend the standby during the block, so that only the driver calls the venue.
+
+        Yield whether the standby has placed or canceled an order since the previous such block.
+        """
         self._starts_at = NEVER
         with self.turn:
             sent, self._sent = self._sent, []
@@ -82,11 +88,14 @@ class Standby(Part):
 
     @property
     def is_needed(self) -> bool:
-        """Whether it is looking after stops. A new process could not, until the log is back."""
+        """Whether the standby is managing stops now. A restarted process could not do so until the log is reachable."""
         return self._copy is not None
 
     def unsafe_to_leave(self) -> list[str]:
-        """Return the instruments that lack a stop or could come to, counting what was done without the log."""
+        """Return the instruments that have no stop, or could end up without one if the executor quit now.
+
+        Orders that the standby has placed without the log are taken into account.
+        """
         with self.turn:
             state = self._copy or self._state
             return unsafe_to_leave(state) if state else []

@@ -52,9 +52,15 @@ from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_f
 PART = "venue"
 REPORT_S = 5.0
 WIND_DOWN_NS = 8 * NS_PER_S
-"""With one more call that times out, a shutdown still ends within `END_S`."""
+"""Time in ns that a shutdown may spend canceling entries and placing missing stops.
+
+It leaves room within `END_S` for one more call that times out.
+"""
 HUNG_S = 300
-"""Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
+"""Seconds without a heartbeat or a restart after which the process exits as hung.
+
+Request timeouts are not enough, because a response that arrives a byte at a time never triggers them.
+"""
 _LABELS = ("book", "venue")
 RECONCILED = Gauge("quorum_venue_reconciled_time_seconds", "Time of the last comparison.", _LABELS)
 DIFFERENCES = Gauge("quorum_venue_differences", "Differences that it found.", _LABELS)
@@ -150,7 +156,7 @@ class OwnLog(Log, Protocol):
         """Follow the orders after those that `read` has returned."""
 
     def report(self, report: ExecutorReported) -> None:
-        """Write a sign of life. It fails when `append` would."""
+        """Write the executor's heartbeat. Raises if the write fails or another executor has taken over."""
 
 
 def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: int) -> Halt | None:

@@ -22,24 +22,24 @@ ADVICE = "The executor cancels the lost entries, and keeps their stops and exits
 
 
 class Copier:
-    """Collects the requests of one venue that have no copy yet."""
+    """Collects the order requests for one venue that have not yet been copied to topic `fills`."""
 
     def __init__(self, venue: str, copied: Iterable[str] = ()) -> None:
         self._venue, self._noted = venue, set(copied)
         self._waiting: list[Request] = []
 
     def is_new(self, request: Request) -> bool:
-        """Return whether a request is for this venue, and no repeat."""
+        """Return whether a request is for this venue and has not been seen before."""
         return request.id not in self._noted and request.instrument.partition("@")[2] == self._venue
 
     def note(self, requests: Iterable[Request]) -> None:
-        """Keep those that are new."""
+        """Queue for copying the requests that are for this venue and have not been seen before."""
         for each in filter(self.is_new, requests):
             self._noted.add(each.id)
             self._waiting.append(each)
 
     def take(self, now: int) -> list[RequestCopied]:
-        """Return the copies to write."""
+        """Empty the queue, and return a `RequestCopied` event for each request that was in it."""
         waiting, self._waiting = self._waiting, []
         return [_derived(RequestCopied, each, now, request=encode(each)) for each in waiting]
 
@@ -47,9 +47,10 @@ class Copier:
 def recover(
     requests: Sequence[Request], fills: Sequence[Event], now: int
 ) -> tuple[list[Request], list[DifferenceFound]]:
-    """Return the requests together with those that only `fills` has, and a report of their loss if it is news.
+    """Complete `requests` with the requests that topic `orders` has lost, using their copies in `fills`.
 
-    They are in the order of their decisions, which says what a split restates and which of two stops counts.
+    Return the requests and, unless it was reported before, a report of the loss. The requests are in the order in which
+    the desk decided them. That order determines which requests a stock split adjusts, and which of two stops applies.
     """
     known = {each.id: each for each in reversed(requests)}
     copied: list[Request] = []

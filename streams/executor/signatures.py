@@ -39,10 +39,12 @@ class Signer:
         return [replace(each, signature=self._signature(each)) for each in events]
 
     def verified(self, fills: Sequence[ExecutorRecord], now: int) -> tuple[list[ExecutorRecord], list[DifferenceFound]]:
-        """Return a book's records at this venue that can be believed, and a report of each new forgery.
+        """Return a book's authentic records at this venue, and a report of each forgery not yet reported.
 
-        No copy of a request is inherited. Raises KafkaError if another key has signed since this one last did: that
-        may have been a real executor, whose trades would be repeated if its records were ignored.
+        Records from before the first signature are trusted, except for copies of requests.
+
+        Raises KafkaError if another key has signed since this key last did. The signer may have been a real executor,
+        whose trades would be repeated if its records were ignored.
         """
         records = _once(each for each in fills if each.key.partition("@")[2] == self._venue)
         own = {n for n, each in enumerate(records) if self._is_own(each)}

@@ -42,24 +42,27 @@ log = getLogger("quorum.executor")
 
 
 class History(NamedTuple):
-    """What the topics contain of a book."""
+    """A book's orders and executions, as read from the topics `orders` and `fills`."""
 
     events: list[Event]
     """Its orders, followed by its fills. Copies, and placements that belong to no open order, are left out."""
     orders_end: int
     """The next offset of `orders`."""
     orphaned: frozenset[str] = frozenset()
-    """The orders that placements name, and that are not open."""
+    """Ids of the orders that `fills` records as being placed, although the history has no such open order."""
     unreported: Sequence[DifferenceFound] = ()
-    """A difference for each of those placements and each forgery, and one for lost orders, unless it was reported."""
+    """Problems not yet reported: one for each orphaned placement, one for each forgery, and one for lost orders."""
     requests: Sequence[Request] = ()
     copied: frozenset[str] = frozenset()
-    """What `orders` has, and the ids of the requests that have a copy."""
+    """Ids of the requests that already have a copy on `fills`. `requests` holds the requests found on `orders`."""
     decided_at: int = 0
-    """Time of the desk's latest request. One from the future would make all others seem late, and does not count."""
+    """Time of the desk's latest request, in ns; 0 if there is none.
+
+    Requests dated in the future are ignored, because they would make all others seem late.
+    """
 
     def copier(self, venue: str) -> Copier:
-        """Return a copier that begins with the copies that are lacking."""
+        """Return a `Copier` that has queued this history's requests that have no copy on `fills` yet."""
         copier = Copier(venue, self.copied)
         copier.note(self.requests)
         return copier
@@ -243,7 +246,7 @@ class FencedLog:
         metrics.executed(events)
 
     def report(self, report: ExecutorReported) -> None:
-        """Write a sign of life. Like `append`, it raises KafkaException once another executor has taken over."""
+        """Write the executor's heartbeat. Raises KafkaException once another executor has taken over."""
         self._commit_with_copies((), report.observed_at)
         self._commit(EXECUTORS, 0, [report])
 

@@ -1,4 +1,4 @@
-"""The executor of a real account on Kafka. Of two, the later one takes over."""
+"""Runs the executor of a real account on Kafka. If a second executor starts, it takes over from the first."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class Halts:
 
 
 class VenueExecutor(Executing):
-    """Fences off earlier executors by Kafka's transactions."""
+    """Executes a book's orders at one venue, and uses Kafka transactions to lock out any earlier executor."""
 
     def __init__(
         self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock, secret: str

@@ -39,7 +39,10 @@ class EmbeddedProcess(Process):
         self._store, self._clock = self.opened.enter_context(closing(self.event_log.store)), SteadyClock()
 
     def resume(self) -> int:
-        """Own the log if it exists, and return its last decided entry. Raises QuorumError if it runs elsewhere."""
+        """Lock the log if it exists, and return the number of the last journal entry that the desk processed, or 0.
+
+        Raises QuorumError if another process runs the book, or if the book has moved to Kafka.
+        """
         if not self._store.exists:
             self.past = None
             return 0
@@ -95,7 +98,10 @@ class EmbeddedProcess(Process):
 
 
 def take_waiting_changes(event_log: EmbeddedLog) -> None:
-    """Decide on the settings and limits sent while the book was down. The file's edits and executors need them."""
+    """Process the changes to settings and limits that were sent while the book was not running.
+
+    This must happen before edits of the book's file are applied and before executors start.
+    """
     store = event_log.store
     rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
     if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
 
 
 class Service(Process):
-    """A process on Kafka."""
+    """A long-running process whose event log is on Kafka."""
 
     def __init__(self, worker: str, default_name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
         """Read the Kafka settings. A `worker` name keeps its partitions over a restart."""
@@ -52,7 +52,10 @@ class Service(Process):
         self.registry.load()
 
     def move_of(self, books: Sequence[Book]) -> Move:
-        """Return the move of the one book, which may be done. Raises BookError if it has no embedded log."""
+        """Return the `Move` that takes a book from its SQLite log to Kafka; it may already be complete.
+
+        Raises BookError if more than one book is given, or if the book has no SQLite log.
+        """
         from quorum.streams.embedded.log import EmbeddedLog
         from quorum.streams.move_to_kafka import Move
 

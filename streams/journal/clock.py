@@ -23,7 +23,7 @@ After following a wrong jump forward, the clock runs at half speed for twice the
 every 64 s at first, so most errors are corrected before the minimum.
 """
 SLEW = 20
-"""Small differences are corrected by 1/20 of the elapsed time."""
+"""Small clock errors are corrected gradually, by 1 s for every 20 s that pass."""
 _BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 log = getLogger("quorum.clock")
 

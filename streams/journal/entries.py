@@ -24,7 +24,7 @@ _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 
 class Entries:
-    """The end of the journals of some books. Whoever writes them has one."""
+    """Assigns sequence numbers and times to new journal entries, by tracking the last entry of each book."""
 
     def __init__(self) -> None:
         """Start with empty journals."""
@@ -38,7 +38,7 @@ class Entries:
         """Position of each book's last command."""
 
     def recall(self, head: EntryHead) -> str:
-        """Return a written entry's identity and remember its time, because a journal's time never goes back."""
+        """Note the time of an entry that is already in the journal, and return its key for detecting duplicates."""
         self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
         return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id)
 
@@ -54,7 +54,10 @@ class Entries:
         return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
 
     def append_clock(self, book: str, now: int, entries: list[Event]) -> None:
-        """Append a clock entry. Its time is its id, so no time may repeat."""
+        """Append a clock tick that is later than the previous entry.
+
+        Its id comes from its time, which must be unique.
+        """
         self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, entries)
 
     def end_moment(self, book: str, entries: list[Event]) -> None:

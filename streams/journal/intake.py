@@ -51,7 +51,10 @@ STALE_NS = 900 * NS_PER_S
 OVERTAKEN_NS = 60 * NS_PER_S
 """Maximum time in ns by which a trade or a quote may precede the newest one. It would pass for the present price."""
 TARGETS_PER_S, TARGETS_AT_ONCE = 50, 1_000
-"""Limits on one book's targets. A flood would delay the other books of its partition."""
+"""Rate limit on the position targets sent to one book: the number per second, and the size of a burst.
+
+A flood would delay the other books of the same partition.
+"""
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding", "actions"})
@@ -189,7 +192,10 @@ class Intake:
         return name in self._names and name not in self._retired
 
     def concerned(self, topic: str, name: str) -> str:
-        """Return the book to alert about a refused record that names it. `paper-fills` never concerns a real one."""
+        """Return `name` if that book should be alerted about a refused record on `topic`, or else an empty string.
+
+        A book that trades real accounts is never alerted about `paper-fills`.
+        """
         return name if self.knows(name) and (topic != PAPER_FILLS or name in self._on_paper) else ""
 
     def accept(self, record: Record, now: int, latest: int = 0) -> tuple[Event, Sequence[str]] | RecordRefused:

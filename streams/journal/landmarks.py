@@ -31,12 +31,12 @@ def is_from_executor(event: Event, book: Book | None) -> bool:
 
 
 def advanced(landmarks: Landmarks, newest: str) -> Landmarks:
-    """Return the landmarks after the record with the id `newest`."""
+    """Return the landmarks with the last one replaced by `newest`, the id of the book's latest record on `fills`."""
     return (*landmarks[:-1], newest) if landmarks else (newest, newest)
 
 
 def pinned(landmarks: Landmarks) -> Landmarks:
-    """Return landmarks that keep the newest record when later ones arrive."""
+    """Return the landmarks with the newest record made permanent, so that `advanced` does not replace it."""
     return (*dict.fromkeys(landmarks), *landmarks[-1:])
 
 

@@ -42,17 +42,20 @@ from quorum.streams.raw_records import Record
 from quorum.streams.supervision import Part, Turns
 
 TRANSACTION_S = 0.005
-"""Seconds that a transaction reserves at least."""
+"""Minimum time, in seconds, that each transaction reserves on the schedule that a worker's sequencers share."""
 BOOK_S = 0.000_4
-"""Seconds that it reserves for each book with new inputs."""
+"""Extra seconds that a transaction reserves for each book that has new inputs."""
 GATHER_S = 0.01
 """Minimum time from the start of one transaction to the sequencer's next turn, in seconds."""
 MAX_WAIT_S = 0.25
-"""The maximum of that time."""
+"""Maximum time from the start of one transaction to the sequencer's next turn, in seconds."""
 MAX_YIELD_S = 0.1
-"""Its maximum as far as slow transactions cause it. Those of a distant broker are slow on an idle machine too."""
+"""Maximum wait, in seconds, that slow transactions can cause.
+
+Slowness usually means a busy machine, but a distant broker is slow on an idle machine too.
+"""
 RECENT = 8
-"""Number of transactions that show how busy the machine is."""
+"""Number of recent transactions whose median duration is used to estimate how busy the machine is."""
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 SAVE_S = 60.0
@@ -92,10 +95,13 @@ class Pace:
 
 
 def undecided(entries: Sequence[Event], *, is_behind: bool) -> set[str]:
-    """Return the books whose moment ends with these entries.
+    """Return the books whose desk should decide right after these entries, without waiting for more input.
 
-    Only a desk knows whether a price moves a stop or trips a breaker, and asking it would cost a round trip. So any
-    current price ends the moment, except for a bar without a delay: nobody would wait for the others of its time.
+    These are the books with an entry other than market data and, unless the sequencer `is_behind`, those with a new
+    price. Only the desk knows whether a price moves a stop or trips a breaker, and asking would cost a round trip.
+
+    A bar observed exactly at its close does not count, because the desk would then not wait for other instruments' bars
+    of the same time.
     """
     books = {entry.book for entry in entries if type(entry) not in MARKET_EVENTS}
     newest = {} if is_behind else {entry.book: entry for entry in entries}

@@ -109,7 +109,7 @@ class Readers:
 
 
 class Subscription:
-    """The inputs of one sequencer. Keeps `offsets` where a successor has to go on in each partition."""
+    """One sequencer's view of the input topics. It keeps `offsets` at the next offset to read in each partition."""
 
     def __init__(
         self,

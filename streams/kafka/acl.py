@@ -60,7 +60,7 @@ class Differences(msgspec.Struct, frozen=True):
     wide: list[AclBinding]
     """Rules that grant too much but reach beyond this namespace."""
     is_open: bool = False
-    """Whether, as far as brokers reveal, everyone may do anything that no rule covers, such as changing the rules."""
+    """Whether the cluster appears to allow anyone any operation that no ACL covers, including changing the ACLs."""
 
 
 def rules(kafka: Kafka, users: Users) -> list[AclBinding]:

@@ -27,7 +27,10 @@ BLOCKED_S = 10
 """Age above which an open transaction is reported. Those of our workers take milliseconds."""
 EVERY_S = 5.0
 CONFIRM_S = 1.0
-"""How long a transaction has to stay open if only its timestamp, which its producer has chosen, says that it is old."""
+"""Seconds to watch an open transaction before reporting it, if only its timestamp says that it is old.
+
+The producer chooses that timestamp, so it may be wrong.
+"""
 TIMEOUT_S = 2.0
 MAX_NAMED = 3
 log = getLogger("quorum.transactions")
@@ -45,7 +48,7 @@ class Blocked(NamedTuple):
         return f"{self.namespace}{self.topic}/{self.partition} at offset {self.offset}"
 
     def concerns(self, book: str, *, has_accounts: bool) -> bool:
-        """Return whether it may hold back records of a book. Those of an input can be in any partition."""
+        """Return whether this blocked partition may hold back a book's records. Inputs can be in any partition."""
         if self.topic in BY_BOOK:
             return self.partition == partition_of(book)
         return not (self.topic == PAPER_FILLS and has_accounts)

@@ -1,4 +1,7 @@
-"""Requests to the brokers: their failures in one sentence that names the setting to correct, and waits for changes."""
+"""Sends administrative requests to Kafka's brokers and waits for changes to take effect.
+
+A failure is reported in one sentence that names the setting to correct.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,10 @@ from quorum.streams.kafka.tokens import new_client
 REQUEST_TIMEOUT_S = 15.0
 DESCRIBE_TIMEOUT_S = 10.0
 ABSENT_TIMEOUT_S = 2.0
-"""Short, because a failed part waits this long for its restart if no broker answers."""
+"""Seconds to wait when asking whether topics exist.
+
+It is short, because it delays the restart of a failed role when no broker answers.
+"""
 CHANGE_TIMEOUT_S = 60.0
 PAUSE_S = 0.1
 WATCH_EVERY_S = 2.0
@@ -96,7 +102,11 @@ class Cluster:
         return persist(request, self._reconnect, timeout_s)
 
     def verified(self, request: Callable[[], T], is_expected: Callable[[T], bool]) -> T:
-        """Return an answer. Among several brokers, an unexpected one counts only if it stays so for `STALE_S`."""
+        """Call `request` and return its answer.
+
+        On a cluster with several brokers, an answer that fails `is_expected` may come from a broker that lags, so the
+        request is repeated for up to `STALE_S`.
+        """
         answer = request()
         until = time.monotonic() + STALE_S
         while not is_expected(answer) and time.monotonic() < until:
@@ -228,7 +238,7 @@ class TopicWatch:
 
 
 def no_topic(kafka: Kafka, names: Iterable[str]) -> str:
-    """Return the sentence about topics that do not exist. `names` are those on the cluster."""
+    """Return the error message for missing topics. `names` include the namespace."""
     return (
         f"Kafka at {kafka.bootstrap} has no topic {', '.join(names)}; if it was lost and you have a lake, stop all"
         " workers and run `quorum ops lake restore` first (docs/runbook/lost-topic.md), because a worker that starts"
@@ -242,7 +252,7 @@ def _remember(errors: list[str], error: ClientError) -> None:
 
 
 def wait_until(is_done: Callable[[], bool], timeout_s: float, pause_s: float = PAUSE_S) -> bool:
-    """Ask until something is done. Return False if it is not done in time."""
+    """Call `is_done` every `pause_s` seconds until it is true. Return False if `timeout_s` passes first."""
     until = time.monotonic() + timeout_s
     while not is_done():
         if time.monotonic() > until:

@@ -50,7 +50,10 @@ def listed_offset(answer: Future[ListOffsetsResultInfo]) -> int:
 
 
 def without_errors(answers: list[TopicPartition]) -> list[TopicPartition]:
-    """Return a consumer's answers. Raise KafkaException if one has failed: it would seem to have no offset."""
+    """Return per-partition results unchanged, or raise KafkaException if any of them carries an error.
+
+    Unchecked, a failed partition would look like one without an offset.
+    """
     for each in answers:
         if each.error is not None:
             raise KafkaException(each.error)

@@ -137,7 +137,10 @@ def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
 
 
 def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
-    """Return why a role ended; nothing for a crash. Name a missing topic or group right, as the clients do not."""
+    """Return a message that explains why a role failed, or an empty string for an unexpected crash.
+
+    The message names a missing topic or consumer group permission, which Kafka's clients do not.
+    """
     text = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
     if role in ROLES and re.search("group_?authorization_?failed", text, re.IGNORECASE):
         return denied(kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]])

@@ -27,7 +27,7 @@ CONFIRM_S = 30.0
 DENIED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
 """Errors for a missing right to write. The second occurs if a user may write to no topic and so gets no producer id."""
 LINGER_MS = 1
-"""Time in which events share a request, such as the progress of a partition's books. `confirm` does not wait for it."""
+"""Milliseconds for which the producer waits to batch events into one request. `confirm` does not wait for it."""
 Header = tuple[str, str | bytes | None]
 ANY_PARTITION = -1
 """Lets the client choose the partition by the key."""

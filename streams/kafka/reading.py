@@ -43,7 +43,7 @@ log = getLogger("quorum.reading")
 
 
 def blocked(topic: str, partition: int, offset: int) -> str:
-    """Return the sentence about a partition that has records and delivers none."""
+    """Return the error message for a partition that has records after `offset` but delivers none."""
     advice = "check the broker and, if it works, see docs/runbook/lost-topic.md"
     return f"no records from {topic}/{partition} after offset {offset}; {advice}"
 
@@ -124,7 +124,7 @@ class Reader:
 
     @property
     def grown_topics(self) -> list[str]:
-        """The inputs whose last partition this reader does not read."""
+        """The topics that have gained partitions which this reader does not read."""
         counts = self.watch.partitions.items()
         return [
             topic for topic, count in counts if topic in FOLLOWED and count and (topic, count - 1) not in self.offsets

@@ -42,7 +42,7 @@ FETCH_BYTES = 8 << 20
 MAX_MESSAGE_BYTES = 16_000_000
 """Default and upper bound of `Kafka.max_message_bytes`."""
 MIN_MESSAGE_BYTES = 1 << 20
-"""Its lower bound, just below Kafka's default. Every event fits, and larger snapshots are split."""
+"""Lower bound of `Kafka.max_message_bytes`, just below Kafka's default. Larger snapshots are split to fit."""
 FOREVER = "forever"
 _EXPIRING = [topic.name for topic in TOPICS if topic.retention_days > 0]
 _RETENTION = re.compile(rf"(?:([a-z-]+)=)?([1-9][0-9]{{0,4}}|{FOREVER})")
@@ -73,7 +73,11 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
     replicas: Annotated[int, msgspec.Meta(ge=0, le=100)] = 0
     """Brokers that store each record. 0 means three, or one if the cluster consists of a single broker."""
     retention_days: str = ""
-    """For topics whose records expire, as in `14,ticks=3,news=forever`. A value without a name is for all others."""
+    """Days of retention for the topics whose records expire.
+
+    `14,ticks=3,news=forever` keeps `ticks` for 3 days, `news` forever and the others for 14 days. Empty keeps each
+    topic's default.
+    """
     max_message_bytes: Annotated[int, msgspec.Meta(ge=MIN_MESSAGE_BYTES, le=MAX_MESSAGE_BYTES)] = MAX_MESSAGE_BYTES
     """Maximum size of a record that workers send. Snapshots are the largest."""
 

@@ -43,7 +43,7 @@ class Findings(NamedTuple):
         return [*map("; ".join, explained(self.unsafe)), *filter(None, [self.unchecked])]
 
     def refuse(self, what: str) -> None:
-        """Raise KafkaError if a setting is unsafe. `what` would have started."""
+        """Raise KafkaError if a topic setting can lose records. `what` names what cannot start, such as "workers"."""
         if self.unsafe:
             reasons = ". Also, ".join(self.lines())
             raise KafkaError(
@@ -107,7 +107,10 @@ def _is_unused(kafka: Kafka) -> bool:
 
 
 class SettingsWatch(Part):
-    """Reports the findings in the log and as metrics. They leave the worker ready, so that no rollout stalls."""
+    """Checks the topics' settings regularly, and reports unsafe ones in the log and as metrics.
+
+    The worker stays ready regardless, so that a rolling update does not stall.
+    """
 
     def __init__(self, kafka: Kafka) -> None:
         self._kafka, self._findings = kafka, Findings()

@@ -17,20 +17,20 @@ from quorum.streams.kafka.settings import ENVIRONMENT, MIN_MESSAGE_BYTES, Kafka
 
 MS_PER_HOUR, MS_PER_DAY = 3_600_000, 86_400_000
 ANY_AGE_MS = 50 * 365 * MS_PER_DAY
-"""A limit on age from this on is as good as none."""
+"""An age limit of at least this many milliseconds (50 years) counts as unlimited."""
 NO_LIMIT = 2**63 - 1
 REPLICAS = 3
 MIN_COMPACTION_LAG_MS = MS_PER_HOUR
-"""A desk may restart at a position before the newest snapshot and then needs an older one."""
+"""Minimum age in ms before compaction may delete a record, because a restarted desk may need an older snapshot."""
 COMPACTED_SEGMENT_BYTES = 64 << 20
-"""Compaction skips the newest segment, which is 1 GiB by default."""
+"""Segment size of compacted topics. It is far below the default 1 GiB, as compaction skips the newest segment."""
 LARGE = frozenset({JOURNAL, SNAPSHOTS, STRATEGY_STATES, ACCOUNTS})
 """Topics whose records may be larger than one event from outside."""
 CLUSTER_HINT = "# Set $CLUSTER to your connection options: --bootstrap-server HOST:PORT --command-config FILE"
 
 
 class Rule(NamedTuple):
-    """A topic setting: the value to give it, which values are safe, and what the others do."""
+    """The rule for one topic setting: the value to set, a test for safe values, and the harm of an unsafe value."""
 
     setting: str
     wanted: int | str

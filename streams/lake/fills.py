@@ -40,13 +40,13 @@ _Ids = set[tuple[str, str]]
 
 
 class Completed(NamedTuple):
-    """The result for one book."""
+    """The result of restoring one book's records on `fills` from its journal."""
 
     book: str
     records: int
     """Number of records taken from the journal."""
     refusal: str = ""
-    """Why its partition was left as it is."""
+    """Why the book's partition of `fills` could not be completed; empty if it was."""
 
 
 class _Journaled(NamedTuple):

@@ -175,7 +175,7 @@ class EmbeddedLake(LakeLog):
         return ([entry] for entry in self.events(JOURNAL, book))
 
     def newest_progress(self) -> None:
-        """An embedded log keeps only the newest report, and never archives it."""
+        """Return None, because a SQLite log never archives the desk's progress reports."""
 
     def _chain(self) -> Iterator[parts.Manifest]:
         first, previous, previous_key = 1, "", ""

@@ -23,7 +23,7 @@ from quorum.streams.kafka.wire import Place, places_of
 from quorum.streams.lake.writer import MIN_GAP, Writer
 
 OPEN_NS = 5 * NS_PER_MIN
-"""Age up to which a restored question is asked again."""
+"""Age in ns up to which a question for the models is asked again after a restore."""
 
 
 def move_readers(kafka: Kafka, topics: Collection[str]) -> None:

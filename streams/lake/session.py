@@ -46,12 +46,12 @@ class Session(NamedTuple):
 
     @property
     def sentence(self) -> str:
-        """Where the session comes from, and where it ends."""
+        """A sentence for the user that names the session's book and lake, and says where the session ends."""
         rest = f" Left out: {self.extent.rest}." if self.extent.rest else ""
         return f"This is the session of {self.lake.book} in {self.lake.where}, up to {self.extent.last}.{rest}"
 
     def qualify(self, audited: Audited) -> Audited:
-        """Add to the audit of the session's folder what holds for its lake."""
+        """Return the audit's result, extended by which of the lake's files were checked and what was left out."""
         lake, extent = self.lake, self.extent
         files = f"{lake.files:,} files of the lake with the log of {lake.book}, against their chained manifests"
         skipped = (

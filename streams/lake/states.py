@@ -48,11 +48,14 @@ from quorum.streams.raw_records import read_head
 
 CHOSEN = frozenset({SNAPSHOTS, STRATEGY_STATES, ACCOUNTS, PROGRESS})
 CHECKED_NS = MAX_LAG_MIN * NS_PER_MIN
-"""If the lake has all of a book's events for this long, it is taken to have the earlier ones too."""
+"""Length in ns of the period that is checked for missing events.
+
+If the lake has all of a book's events for this long, it is assumed to have the earlier ones too.
+"""
 STRETCH_NS = 5 * NS_PER_MIN
 """Minimum time that is checked at once. Each stretch costs several connections and downloads."""
 KEPT_NS, MIN_KEPT = NS_PER_HOUR, 3
-"""Time before a key's newest sound state whose states come back, and their minimum number."""
+"""Which snapshots are restored: those up to `KEPT_NS` older than the newest usable one, and `MIN_KEPT` at least."""
 E = TypeVar("E", bound=Event)
 
 
@@ -70,7 +73,10 @@ class _State(NamedTuple):
 
 
 class StateChoice:
-    """The choice for the books of one partition. Their journal must be on Kafka. Raises StoreError or KafkaError."""
+    """Chooses which snapshots and progress reports to restore for the books of one partition.
+
+    The books' journal must already be on Kafka. Raises StoreError or KafkaError.
+    """
 
     def __init__(
         self, kafka: Kafka, store: Store, chains: Sequence[Partition], topics: Collection[str], partition: int
@@ -82,9 +88,10 @@ class StateChoice:
         self._states, self._left_out = cache(self._read_states), cache(self._find_left_out)
 
     def keeps(self, topic: str, record: KafkaRecord) -> bool:
-        """Return whether a record of one of the `CHOSEN` topics is restored.
+        """Return whether to restore a record of one of the `CHOSEN` topics.
 
-        Progress beyond the journal's end is. No desk relies on it, and it tells executors that entries were lost.
+        A progress report beyond the journal's end is restored: no desk relies on it, and it tells executors that
+        journal entries were lost.
         """
         if topic != PROGRESS:
             return record.offset not in self._left_out(topic)

@@ -29,11 +29,15 @@ class Key(NamedTuple):
     parameters_sha256: str
     sent_sha256: str
     masked_close: float | None = None
-    """Masked questions at different prices can read the same, but the stop of one is wrong for the other."""
+    """The real closing price if the prompt hides prices, or else None.
+
+    Two such prompts can read the same at different price levels, and a stop price that suits one would be wrong for the
+    other.
+    """
 
 
 class Recall:
-    """Answers by question. Failures are not cached, so their questions are asked again."""
+    """Caches the models' answers by question. Failures are not cached, so their questions are asked again."""
 
     def __init__(self, books: Sequence[Book], max_answers: int = MAX_ANSWERS) -> None:
         """Start empty."""
@@ -65,7 +69,7 @@ class Recall:
         return Key(request.model, self._parameters[request.book][request.model], sent, masked_close(request))
 
     def add(self, key: Key, verdict: VerdictGiven) -> None:
-        """Store an answer. One that repeats another is skipped: the original is stored."""
+        """Cache an answer, unless it is itself a repeat of a cached answer."""
         if verdict.repeats:
             return
         self._answers[key] = verdict

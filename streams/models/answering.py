@@ -32,7 +32,7 @@ from quorum.streams.monitoring import metrics
 REMEMBERED_ANSWERS = 20_000
 """Number of answered requests remembered, so that one sent again is recognized."""
 MAX_VERSIONS = 20
-"""Number of versions of one model that raise an alert. A router may name another in every reply."""
+"""Maximum number of version changes of one model that raise an alert. A router may change it in every reply."""
 BUSY_WAIT_S, IDLE_WAIT_S = 0.01, 0.2
 DRAIN_S = 10.0
 """How long shutdown waits for calls under way, which are already paid for."""
@@ -122,7 +122,7 @@ class Answering:
             self._asking.ask(request)
 
     def give(self, verdict: Verdict) -> None:
-        """Publish the host's own verdict on a request with the next step."""
+        """Queue a verdict that the caller has produced without a model. The next `step` publishes it."""
         self._unfinished.add(verdict.request_id)
         self._unpublished.append(verdict)
 
@@ -247,7 +247,7 @@ class Answering:
 
 
 def askable(books: Sequence[Book]) -> list[Book]:
-    """Return the books whose models can be called from here. Only questions of the other books fail."""
+    """Return the books whose models this process can call, and log an error for each of the others."""
     found = []
     for book in books:
         try:

@@ -117,7 +117,7 @@ class Circuit:
 
 
 class AnswerCircuit(Circuit):
-    """A circuit breaker for one model whose provider works, but whose answers are no votes."""
+    """A circuit breaker that pauses a model which keeps refusing or giving invalid answers, as each costs money."""
 
     open_ns = UNUSABLE_OPEN_NS
 

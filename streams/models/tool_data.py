@@ -16,7 +16,7 @@ from quorum.streams.models.budgets import ModelClients
 
 
 def live_clients(event_log: EventLog) -> ModelClients:
-    """Return what builds the outside models of a book, with tools that read this log."""
+    """Return a function that builds a book's model clients, with tools that read their data from this log."""
     return lambda book, budget, emit, clock: model_clients(
         book, budget, emit, clock, lookup=_Reader(event_log, book, clock()).known.lookup if book.has_tools else None
     )

@@ -35,7 +35,7 @@ POLL_S = 0.1
 LATE_S, HUNG_S = 10.0, 30.0
 """Seconds without a report after which a child is not ready, and after which it is killed."""
 START_S = 120.0
-"""Seconds that its first report may take: all children import at once."""
+"""Seconds that a child process may take to send its first report. All children import at once, which is slow."""
 log = getLogger("quorum.worker")
 
 
@@ -43,7 +43,7 @@ class Job(NamedTuple):
     """What a child does. It is pickled into a pipe, so that no secret is in a command line."""
 
     work: Callable[[Health, threading.Event], None]
-    """Runs until the event is set."""
+    """The function that the child runs. It must return when the `threading.Event` passed to it is set."""
     worker: str
     secrets: Sequence[str]
     """Texts to keep out of the logs."""
@@ -66,7 +66,7 @@ class Child(Part):
         health.include(name, self._state)
 
     def turns(self) -> Turns:
-        """Raises QuorumError if the process ends by itself or hangs."""
+        """Start the child process and relay its reports. Raises QuorumError if it ends by itself or hangs."""
         with self._started() as (process, pipe):
             with suppress(EOFError, OSError):
                 pipe.send(Handover.of_this_process())

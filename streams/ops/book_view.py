@@ -1,4 +1,4 @@
-"""A live book: its projection, and what its log cannot say, such as whether its workers run."""
+"""The state of a live book: what its events show, plus facts outside the log, such as whether its workers run."""
 
 from __future__ import annotations
 
@@ -28,20 +28,23 @@ OLD_NS = 10 * NS_PER_S
 Clock entries come every second, so such a book has no worker, or its desk is behind.
 """
 ANSWERED_NS = NS_PER_MIN
-"""A desk that has come this far beyond a command, in ns, has processed it."""
+"""A command is assumed to be processed once the desk's time is this many ns past the command's."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
 
 
 def money_of(accounts: Iterable[Account | _Account]) -> Money:
-    """Return the most that is at stake in some accounts. Quorum cannot see where a user's own executor trades."""
+    """Return the riskiest kind of money among the accounts: `real`, then `unknown`, then `play` (a testnet).
+
+    Without accounts, return `paper`. A user's own executor is `unknown`, because Quorum cannot see where it trades.
+    """
     found = {"unknown" if each.kind == "own" else "play" if each.testnet else "real" for each in accounts}
     ranked: tuple[Money, ...] = "real", "unknown", "play"
     return next((each for each in ranked if each in found), "paper")
 
 
 def price_state(value: BookValue | None) -> State:
-    """Return the state of a book that nothing has halted."""
+    """Return a book's state judged by its prices alone: running, market closed, stale prices or no prices."""
     if value and value.stale:
         return "stale prices" if value.priced_at else "no prices"
     return "market closed" if value and value.opens_at else "running"
@@ -76,7 +79,11 @@ class BookView(msgspec.Struct, kw_only=True):
 
     book: str
     projection: Projection = msgspec.field(default_factory=Projection)
-    """Without commands, which count only once the desk has processed them. Filled quantities may be incomplete."""
+    """The book's positions, orders and breakers, rebuilt from its events.
+
+    Commands are left out, because they count only once the desk has processed them. Filled quantities may be
+    incomplete.
+    """
     commands: list[BookPaused | BookResumed | KillSwitchPulled] = []
     """Commands of operators, in order."""
     answered: set[str] = set()
@@ -88,27 +95,27 @@ class BookView(msgspec.Struct, kw_only=True):
     missing_topics: set[str] = set()
     """Topics of its log that do not exist."""
     blocked: str = ""
-    """The sentence about partitions in which an open transaction may hold back its records."""
+    """A message naming the partitions where an open transaction may hold back the book's records; empty if none."""
     has_settings: bool = False
     is_moving: bool = False
-    """Whether its embedded log is sealed, and it does not run on Kafka yet."""
+    """Whether the book has stopped running on SQLite for a move to Kafka, and does not run there yet."""
     is_down: bool = False
-    """Whether no process has its embedded log. On Kafka, only the silence of its journal shows that."""
+    """Whether no process runs this book's SQLite log. On Kafka, only a silent journal shows that a book is down."""
     begun_at: int = 0
     """Time at which its first journal entry was observed, in ns; 0 if unknown."""
     seq: int | None = None
     """Last journal entry that the desk has processed."""
     gross_quantity: Decimal | None = None
-    """The desk's checksum of its positions at that entry."""
+    """Sum of the absolute position quantities that the desk reported at entry `seq`, used as a checksum."""
     desk_positions: dict[str, Decimal] | None = None
-    """Its quantities at that entry, unless there were too many to list."""
+    """Signed quantity by instrument, as the desk reported at entry `seq`; None if unknown or too many to list."""
     desk_orders: int = 0
-    """Number of its working orders at that entry."""
+    """Number of working orders that the desk reported at entry `seq`."""
     valuation: BookValue | None = None
-    """Its value at that entry."""
+    """The book's equity and position values, as the desk reported at entry `seq`."""
     manual: tuple[str, ...] = ()
     locked: tuple[str, ...] = ()
-    """Instruments that its strategy leaves to an operator, and those in which it awaits a new signal."""
+    """Instruments in which the book awaits a new signal. `manual` lists those left to an operator."""
     position_seq: int = 0
     """Journal entry of the newest change of a position."""
     changes: dict[str, PositionChanged] = {}
@@ -137,7 +144,7 @@ class BookView(msgspec.Struct, kw_only=True):
     accounts: tuple[str, ...] = ()
     """Venues at which the book names an account."""
     reporting: tuple[str, ...] = ()
-    """Those of them at which Quorum's executor trades. A user's own sends no reports."""
+    """The venues in `accounts` at which Quorum's executor trades. A user's own executor sends no reports."""
     executors: dict[str, ExecutorReported] = {}
     """The newest report of each venue's executor."""
     ordered_at: int = 0
@@ -147,7 +154,7 @@ class BookView(msgspec.Struct, kw_only=True):
     rejected: OrderRejected | None = None
     """The newest rejection by an executor or a venue."""
     latency_ns: int = 0
-    """Delay of the simulated exchange, each way."""
+    """One-way latency of the simulated exchange, in ns."""
     mark_every_ns: int = NS_PER_MIN
     capital: dict[int, Decimal] = {}
     """The setting `cash`, by the journal entry from which it applies."""
@@ -189,12 +196,12 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def has_lost_settings(self) -> bool:
-        """Return whether the book has come beyond its first entry, although `books` does not know it."""
+        """Return whether the book has been running although topic `books` has no settings for it."""
         return max(self.seq or 0, self.journal_seq or 0) > 1 and not (self.has_settings or self.projection.is_retired)
 
     @property
     def cash(self) -> Decimal | None:
-        """Return the cash of the last booking or mark, with what has been paid in or out since."""
+        """Return the last recorded cash, adjusted for later deposits and withdrawals; None if unknown."""
         cash, mark = self.projection.cash, self.projection.mark
         earlier = [seq for seq in self.capital if seq <= max(self.position_seq, mark.seq if mark else 0)]
         if cash is None or not earlier:
@@ -227,12 +234,14 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def knows_positions(self) -> bool:
-        """Return whether `positions` are the desk's, or newer ones."""
+        """Return whether `positions` is reliable: it matches the desk's checksum, or is newer than the desk's
+        report.
+        """
         return self.position_seq > self._processed or self.adds_up(self.positions.values())
 
     @property
     def projects_positions(self) -> bool:
-        """Return whether the projection has those positions too."""
+        """Return whether `positions` is reliable and equals the positions in `projection`."""
         return self.knows_positions and self.positions == self._projected
 
     @property
@@ -302,12 +311,15 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def mark(self) -> Mark | None:
-        """Return equity and profit at the desk's latest prices, or as last marked if no report of it was read."""
+        """Return equity and profit at the desk's latest prices, or else the last equity sample; None without either."""
         value = self.valuation
         return Mark(self.entry_at, value.equity, value.profit) if value else self.projection.mark
 
     def profit_today(self, now: int) -> Decimal | None:
-        """Return today's profit as of `mark`; None if the start of the day is unknown, or the book has not seen it."""
+        """Return the profit since midnight UTC.
+
+        Return None if the profit at midnight is unknown, or if the book has not yet reached the day of `now`, in ns.
+        """
         projection, midnight = self.projection, now - now % NS_PER_DAY
         if midnight % self.mark_every_ns and self.begun_at < midnight:  # no mark was due then
             return None

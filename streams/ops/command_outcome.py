@@ -1,4 +1,4 @@
-"""How far a command has come, and the sentence that tells its operator."""
+"""The progress of an operator's command, and the message that reports it to the operator."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class Outcome(msgspec.Struct, frozen=True):
     """Progress of a command."""
 
     seq: int = 0
-    """Its journal entry; 0 if no sequencer has processed it."""
+    """Number of the command's journal entry; 0 if no sequencer has processed the command."""
     refused: str = ""
     taken_seq: int = 0
     """Last journal entry that the desk has processed."""
@@ -41,16 +41,19 @@ class Outcome(msgspec.Struct, frozen=True):
     others: tuple[str, ...] = ()
     """Holdings and orders in the book's instruments that a kill leaves at the venue, because they are the owner's."""
     decided: str = ""
-    """What risk has approved of a trade, or that it awaits confirmation or needs no order."""
+    """The risk decision on a manual trade, in words: what was approved, or that it needs confirmation or no order."""
     is_undecided: bool = False
-    """Whether a trade still waits for risk. That judges it at the next clock tick at which the book is up to date."""
+    """Whether a manual trade still awaits the risk checks, which run at the next tick when the book is up to date."""
     obstacles: tuple[str, ...] = ()
     """What keeps the book's executors from closing what is `left`."""
     unknown: str = ""
     """Why the command could not be followed any further. It may have taken effect."""
 
     def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
-        """Add risk's decisions on a request or a confirmation. A reversal has one on each of its parts."""
+        """Return this outcome with the risk decisions on a manual trade or a confirmation added.
+
+        A reversal has two decisions: one on closing the old position and one on opening the new one.
+        """
         granted, refused = dict[str, str](), ""
         for each in decisions:
             if isinstance(each, TradeApproved):

@@ -37,7 +37,7 @@ from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
 E = TypeVar("E", bound=Event)
 POLL_S = 0.2
 VENUE_S = 3.0
-"""Longest wait for an executor's answer to a trade."""
+"""Seconds to wait for the executor's answer to a manual trade."""
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 records, searched for the answer to a command."""
 MAX_NAMED_ORDERS = 3
@@ -46,10 +46,12 @@ FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDER
 
 
 def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool = True) -> Outcome:
-    """Sign a command for the book `given.key`, send it, and wait up to `wait_s` for its effect.
+    """Sign a command for the book `unsigned.key`, send it, and wait up to `wait_s` seconds for its effect.
 
-    A sent command remains valid: a sequencer that starts later reads it. Raises RefusedError for an invalid command,
-    and LogError if the log does not accept it. Without `sign`, no key on this machine is used.
+    A sent command remains valid after the wait: a sequencer that starts later reads it. With `sign=False`, no key on
+    this machine is used.
+
+    Raises RefusedError for an invalid command, and LogError if the log does not accept it.
     """
     event = signed(unsigned, event_log) if sign else unsigned
     check(event, event.observed_at)

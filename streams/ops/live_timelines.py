@@ -48,7 +48,7 @@ from quorum.streams.ops.overview import Overview
 MAX_MARKET_EVENTS = 1_000_000
 """Number of market events of one book at which the older half is forgotten."""
 SLACK = 1.125
-"""Multiple of the window at which what lies before it is forgotten."""
+"""Old market data is dropped once the history in memory is this many times as long as the window to keep."""
 RECENT_ORDERS = 1_000
 MAX_NOTICES = 200
 """Number of alerts, and of dead letters, that are kept."""
@@ -85,7 +85,10 @@ class OrderTopic:
 
 
 class Follower(ABC):
-    """`poll` waits for the log and may run in any thread. `apply` changes the timelines and never waits."""
+    """Keeps the timelines of live books up to date from their log.
+
+    `poll` waits for new records and may run in any thread. `apply` adds them to the timelines and never waits.
+    """
 
     def __init__(self, history_s: float) -> None:
         self._history_ns = int(history_s * NS_PER_S)

@@ -269,7 +269,7 @@ class Watcher(ABC):
 
 
 def joined(watchers: Sequence[Watcher]) -> Overview:
-    """Return the books of several logs. Of two with one name, commands reach the first."""
+    """Merge the overviews of several logs. If two have a book of the same name, the first wins, as for commands."""
     overview = Overview()
     for watcher in reversed(watchers):
         for view in watcher.overview.in_order(retired=True):

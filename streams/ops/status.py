@@ -22,7 +22,10 @@ if TYPE_CHECKING:  # they load numpy, without which the web server starts sooner
 OUT_OF_ORDER: frozenset[State] = frozenset({"stopped", "no worker", "behind", "no venue"})
 NAMED_STALE = 3
 MAX_DUST = Decimal("0.01")
-"""A fee in the coin leaves less than a lot, which no stop can cover. Below this share, the stop counts as whole."""
+"""Fraction of a position (0.01 is 1 %) that may be uncovered while its stops still count as covering all of it.
+
+A fee paid in the base asset leaves a remainder below one lot, which no stop order can cover.
+"""
 StopKept = Literal["none", "unknown", "simulated", "venue", "partly", "executor", "unconfirmed", "own"]
 _STOP_WORDS: dict[StopKept, str] = {
     "none": "no stop",
@@ -41,17 +44,21 @@ class HeldPosition(msgspec.Struct, frozen=True, kw_only=True):
 
     instrument: str
     quantity: Decimal
-    """Negative if short."""
+    """The position's quantity; negative if short."""
     price: float | None
     priced_at: int | None
     unrealised_pnl: Decimal | None
     stops: tuple[Decimal, ...]
     """The prices of its stops, lowest first. Each entry may have its own."""
     stop_kept: StopKept
-    """`venue`: stops for all of it rest there. `executor`: none does, so they work only while Quorum's executor runs.
-    `unconfirmed`: that executor is missing or has a problem. `own`: they were sent to the user's executor."""
+    """Where the position's stops are kept.
+
+    `venue`: stop orders for the whole position rest at the venue. `executor`: no stop rests there, so the stops work
+    only while Quorum's executor runs. `unconfirmed`: that executor is missing or has a problem. `own`: the stops were
+    sent to the user's own executor.
+    """
     stop_text: str
-    """Both in words, such as "stop 95 (at the venue)"."""
+    """The stop prices and where they are kept, in words, such as "stop 95 (at the venue)"."""
 
 
 class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,22 +72,26 @@ class BookStatus(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     """What is broken, what has halted the book, or until when the market is closed; otherwise empty."""
     money: Money
-    """`paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`: your own executor."""
+    """The kind of money at stake.
+
+    `real`: a real account. `paper`: the simulated exchange. `play`: a testnet or a broker's paper account. `unknown`:
+    your own executor.
+    """
     venues: tuple[str, ...]
-    """Those at which the book names an account."""
+    """The venues at which the book has an account; empty for paper trading."""
     currency: str
     equity: Decimal | None
-    """At the latest prices that the desk has seen, including quotes and trades between bars."""
+    """Cash plus positions at the latest prices that the desk has seen, including quotes and trades between bars."""
     pnl: Decimal | None
     pnl_today: Decimal | None
-    """Since midnight UTC, after fees."""
+    """Profit or loss since midnight UTC, after fees."""
     priced_at: int | None
-    """Time of the oldest of its positions' prices, or in a flat book of its instruments'."""
+    """Time in ns of the stalest price among the book's positions or, if it has none, among its instruments."""
     price_age_s: float | None
     stale: tuple[str, ...]
     """Instruments that have no current price although their market is open; at most 20."""
     opens_at: int | None
-    """If all its markets are closed, when the first one opens."""
+    """If all of the book's markets are closed, the time in ns at which the first one opens; otherwise null."""
     holdings: list[HeldPosition]
     positions_known: bool
     """False if the positions shown may not be the desk's, as after a loss of `portfolio`."""

@@ -10,7 +10,10 @@ from quorum.streams.ops.status import BookStatus
 
 
 class StatusBoard:
-    """The process is not ready while the status is alarming. A closed market or a pause leaves it ready."""
+    """Publishes a book's status to the health pages and the metrics.
+
+    The process reports "not ready" while something is broken. A closed market or a pause leaves it ready.
+    """
 
     def __init__(self, health: Health) -> None:
         self._status: BookStatus | None = None

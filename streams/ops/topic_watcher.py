@@ -44,7 +44,10 @@ from quorum.streams.ops.live_timelines import MAX_NOTICES, POLL_S, READ, Followe
 from quorum.streams.ops.overview import HANDLED_TYPES, PORTFOLIO, Overview, Watcher
 
 MIN_OFFSETS, MAX_OFFSETS = 2_000, 500_000
-"""Bounds of the window per partition, so that a book that stood still has one and a busy cluster loads."""
+"""Minimum and maximum number of recent offsets read per partition.
+
+The minimum gives an idle book some history, and the maximum limits the loading time on a busy cluster.
+"""
 JOURNAL_NEWEST = 8
 """Number of offsets to search for a journal partition's newest record, because transactions leave markers."""
 CLOCKS_MS = 60_000

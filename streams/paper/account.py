@@ -58,7 +58,10 @@ Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
 MAX_UNSEEN_ROWS = 1_000
-"""Maximum number of market events kept from an exchange without orders. Any other entry also passes them on."""
+"""Maximum number of market events buffered while the simulated exchange has no working orders.
+
+Any other kind of journal entry also flushes the buffer to the exchange.
+"""
 COMPRESSION = 1
 PART = "executor"
 
@@ -202,7 +205,7 @@ class PaperBook:
 
     @property
     def needs_reread(self) -> bool:
-        """Return whether no entries are waiting and some were skipped."""
+        """Return whether the journal must be read again: entries were skipped on a full queue, which is now empty."""
         return self.reread_from is not None and not self._entries
 
     # Processing
@@ -392,7 +395,10 @@ class PaperBook:
         return self._pending_answers[0][0] if self._pending_answers and not self.is_moving else NEVER
 
     def processed(self, cause: str) -> JournalProcessed:
-        """Return the exchange's progress: its position, `due`, its number of answers, and `working` as `requests`."""
+        """Return the paper account's progress report.
+
+        In the report, `orders` is the number of answers given so far and `requests` is the number of working orders.
+        """
         return processed(
             derived_id(f"{self.name}/{cause}", "executor", self.seq),
             self.name,
@@ -406,12 +412,15 @@ class PaperBook:
         )
 
     def difference(self, cause: str, text: str, advice: str, now: int) -> DifferenceFound:
-        """Return an event that halts the book. It is no alert, since real books share that topic."""
+        """Return a `DifferenceFound` event, which halts the book.
+
+        An alert is not used, because the topic `alerts` is shared with books that trade real money.
+        """
         fields = {"about": "order", "text": printable(text)[:MAX_NOTE_CHARS], "advice": advice}
         return derived_event(DifferenceFound, cause, f"{self.name}/{PART}", 0, book=self.name, at=now, **fields)
 
     def given_up(self, error: Exception, now: int) -> DifferenceFound:
-        """Return the difference for an account that has failed, and executes nothing more until a restart."""
+        """Return the event that halts a book whose paper account has failed and executes nothing until a restart."""
         text = f"paper orders are no longer executed: {error}"
         return self.difference(f"{self.seq}/stopped", text, "Restart the executor.", now)
 

@@ -57,7 +57,10 @@ LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
 JOURNAL_POLL_S = 1.0
 RECENT_PROGRESS = 10_000
-"""Offsets of `progress` that an account reads if it has no place there. Each report replaces the earlier ones."""
+"""Number of recent offsets of `progress` that an account reads if it has no saved offset there.
+
+Older reports are not needed, because each replaces the earlier ones.
+"""
 _TOPICS = (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)
 """In the order of the fields of `Offsets`."""
 log = getLogger("quorum.executor")

@@ -1,1 +1,1 @@
-"""Projects the log into PostgreSQL tables. Nothing in Quorum reads them back."""
+"""Copies the log's events into PostgreSQL tables for querying. Nothing in Quorum reads them back."""

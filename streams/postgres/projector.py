@@ -37,7 +37,7 @@ log = getLogger("quorum.postgres")
 
 
 class Following(Part):
-    """Projects the topics as they grow."""
+    """Copies new events from Kafka to PostgreSQL continuously."""
 
     def __init__(self, dsn: str, kafka: Kafka, health: Health, *, allow_gaps: bool) -> None:
         self._dsn, self._kafka, self._health, self._allow_gaps = dsn, kafka, health, allow_gaps
@@ -51,7 +51,10 @@ class Following(Part):
 
 
 def follow(dsn: str, kafka: Kafka, stopping: threading.Event, *, allow_gaps: bool) -> None:
-    """Project until `stopping` is set. Once both servers have answered, wait out their failures."""
+    """Copy events to PostgreSQL until `stopping` is set.
+
+    Raises if PostgreSQL or Kafka cannot be reached at the start. Later outages are retried.
+    """
     with connect(dsn) as connection:
         Projector(connection, kafka)
     health = Health(PART)

@@ -100,7 +100,7 @@ class Tables:
             yield
 
     def insert(self, events: Sequence[Event]) -> None:
-        """Add the events that have no row yet. One that PostgreSQL cannot store becomes a gap."""
+        """Insert the events that have no row yet. An event that PostgreSQL cannot store is noted in `ml.gaps`."""
         try:
             with self._connection.transaction():
                 for table, kinds in TABLES.items():

@@ -42,14 +42,14 @@ log = getLogger("quorum.feed")
 
 
 class FeedPlan:
-    """Which feeds some books get."""
+    """Chooses the feeds for a set of books: those configured explicitly, and those that the instruments imply."""
 
     def __init__(self, given: Mapping[str, Kind], url: str = "") -> None:
         """`given` are the feeds of a file. `url` replaces the addresses of the venues."""
         self._given, self._url = given, url
 
     def feeds(self, books: Sequence[Book]) -> dict[str, Kind]:
-        """Return the feeds by name. Of books that share an instrument, the one with the shortest bars chooses them."""
+        """Return the feeds' settings by name. If books share an instrument, its feed uses their shortest bar length."""
         feeds = dict(self._given)
         for book in sorted(books, key=lambda book: book.features.bar_s):
             feeds = implied_feeds(book, feeds, self._url)

@@ -36,7 +36,7 @@ from quorum.streams.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
 from quorum.streams.processing.windows import Windows, sentiment_windows
 
 HOUR_S = 20.0
-"""Time limit for all calls for one hour of one key: the lexicons of the next one wait for them."""
+"""Seconds allowed for scoring one hour's texts about one subject, because the next window has to wait."""
 GROUP = "sentiment-comprehend"
 """Consumer group whose offset metadata stores what was spent."""
 TOPIC = TOPIC_OF[SentimentMeasured]

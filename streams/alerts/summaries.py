@@ -23,7 +23,7 @@ from quorum.streams.ops.overview import PORTFOLIO
 from quorum.streams.ops.status import BookStatus, status_of
 
 MARK_DELAY_NS = 10 * NS_PER_S
-"""Time in ns to wait for a scheduled equity sample, which is taken at the first clock tick after it is due."""
+"""Time in ns by which an equity sample may be late, because it is taken at the first clock tick after it is due."""
 
 
 def add_summaries(event_log: EventLog, registry: Registry, outbox: Outbox, now: int) -> None:

@@ -32,7 +32,7 @@ from quorum.streams.monitoring import metrics
 REMEMBERED_ANSWERS = 20_000
 """Number of answered requests remembered, so that one sent again is recognized."""
 MAX_VERSIONS = 20
-"""Maximum number of version changes of one model that raise an alert. A router may change it in every reply."""
+"""Alerts about changed versions stop once a model has shown this many. A router may name another in every reply."""
 BUSY_WAIT_S, IDLE_WAIT_S = 0.01, 0.2
 DRAIN_S = 10.0
 """How long shutdown waits for calls under way, which are already paid for."""

@@ -49,7 +49,10 @@ class Part(ABC):
 
 
 def until_stopped() -> suppress:
-    """Return a block for a part's turns. The code after it runs if the part is stopped, but not if it fails."""
+    """Return a context manager to put around the loop in `Part.turns`.
+
+    The code after the block runs on a normal shutdown, but not after an error.
+    """
     return suppress(GeneratorExit)
 
 
@@ -92,7 +95,7 @@ class Threads:
         thread.start()
 
     def run_once(self, name: str, part: Part) -> None:
-        """Run a part that is not restarted. Its failure is for the owner to raise."""
+        """Run a part in a new thread without restarts. Its error is stored in `failures` for the caller to raise."""
 
         def work(stop: threading.Event) -> None:
             try:
@@ -113,7 +116,7 @@ class Threads:
 
 
 def why_failed(_part: str, error: BaseException) -> str:
-    """Explain the failures of a log, a file or a setting. All others are crashes."""
+    """Return the message of an expected error (QuorumError or OSError), or an empty string for any other: a crash."""
     return (str(error) or type(error).__name__) if isinstance(error, QuorumError | OSError) else ""
 
 

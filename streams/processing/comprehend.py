@@ -52,7 +52,7 @@ class Scorer(Protocol):
 
 
 class DailySpending(msgspec.Struct, frozen=True):
-    """Spending on a day, numbered from 1970 in UTC. Hours under way count at their worst-case cost."""
+    """USD spent on one UTC day, counted in days since 1970. Unfinished scoring counts at its worst-case cost."""
 
     day: int = 0
     usd: Decimal = NOTHING
@@ -127,7 +127,7 @@ def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Wi
 
 
 class Measurer:
-    """Measures hours by Comprehend. It belongs to one thread."""
+    """Scores each hour's texts with Amazon Comprehend, within the daily budget. Only one thread may use it."""
 
     def __init__(
         self,

@@ -22,14 +22,14 @@ from quorum.schemas.events.actions import ActionTaken
 
 POLL_S = 30
 CATCH_UP_NS = 4 * NS_PER_DAY
-"""Age up to which an action is still published, as after an outage. A book ignores one that it has applied."""
+"""Age in ns up to which a missed corporate action is still published. A book ignores those already applied."""
 
 
 class Actions:
     """A file of corporate actions. It is read again at every poll."""
 
     streams: tuple[Stream, ...] = ()
-    """None is watched for silence, which may last for years."""
+    """Empty, so that this feed is never reported as stale: a stock may have no corporate action for years."""
 
     def __init__(self, name: str, settings: ActionsFeed) -> None:
         """Raises FeedError if the file cannot be used."""

@@ -33,9 +33,12 @@ LOG_EVERY_NS = 10 * NS_PER_S
 """Minimum interval between log messages with the same reason for a refusal. Every refusal is counted."""
 MAX_REASONS = 1_000
 OUTAGE_S = 60.0
-"""Time for which a source must fail to raise an alert, and for which one without events must answer to end it."""
+"""Seconds for which a source must keep failing before an alert is raised.
+
+A source that sends no events must respond for equally long before the alert is resolved.
+"""
 SUSPENDED_S = 5.0
-"""Shortest suspension of the machine after which a feed starts again."""
+"""A feed reconnects if the machine has been asleep for at least this many seconds."""
 log = getLogger("quorum.feed")
 
 
@@ -159,7 +162,7 @@ class FeedHost(Part):
         health.probe(f"feed {name} is heard", self._silence)
 
     def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
-        """Continue these streams from there, unless the log has events of them. `ids` count as published."""
+        """Set where the streams in `since` start if the log has no events of them. `ids` count as already published."""
         self._sink.resume(since, ids)
 
     def turns(self) -> Turns:

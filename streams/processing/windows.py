@@ -78,7 +78,7 @@ class _Open(NamedTuple):
 
 
 class Windows:
-    """All intervals that are not over."""
+    """Collects records into time windows, and emits each window's results once the window has ended."""
 
     def __init__(
         self,

@@ -47,7 +47,10 @@ FETCHES = 8
 """Number of turns fetched in advance."""
 COMMIT_EVERY_S = 1.0
 SETTLE_S = 1.0
-"""Time for a producer of old records to reach all partitions. Live ones have had `LATENESS_NS`."""
+"""Seconds allowed for a producer of historical records to write to all partitions.
+
+Live records already have the allowance `LATENESS_NS`.
+"""
 log = getLogger("quorum.processing")
 
 

@@ -59,7 +59,10 @@ AHEAD = 1_000
 TIMEOUT_S = 60.0
 POLL_S = 0.02
 ALL_DUE = LATEST_NS + 1
-"""The executor's clock: all results of an order are published at once, with their future timestamps."""
+"""A time later than any event, used as the executor's clock in a rehearsal.
+
+The executor therefore publishes all results of an order at once, with their future timestamps.
+"""
 
 
 def passed_key(book: str) -> str:

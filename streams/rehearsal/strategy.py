@@ -36,6 +36,6 @@ class RehearsalStrategy:
         return ()
 
     def answer(self, now: int, journal: Journal) -> None:
-        """End a moment, and pass the strategy's targets to `journal`."""
+        """Run the strategy on the bars that have closed since the last call, and pass its targets to `journal`."""
         closed, self.closed = self.closed, []
         self.host.answer(closed, now, journal)

@@ -1,7 +1,7 @@
-"""Runs a follower in a child process, so that a user's code can crash, hang or print without end, and stop nobody.
+"""Runs a live book's strategy in a child process, so that a crash, a hang or endless output stops no other book.
 
-The child gets none of Quorum's keys and no connection to the log. Its replies are data, checked like any other input.
-This is no sandbox: the code can do whatever its user can.
+The child gets none of Quorum's keys and no connection to the log. Its replies are validated like any other input. This
+is not a sandbox: the code has all the permissions of the user who runs it.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from quorum.strategies.host.follower import Answer, Follower
 from quorum.streams.shutdown import SIGNALS
 
 HUNG_S = 300.0
-"""Seconds that one call may take. The desk blocks entries long before."""
+"""Seconds after which a call to the strategy's process counts as hung. The desk blocks new entries much sooner."""
 POLL_S = 0.2
 MAX_REPLY_BYTES = 256_000_000
 MAX_ANSWERS = 100
@@ -39,7 +39,7 @@ log = getLogger("quorum.strategy")
 
 
 class ProcessLostError(QuorumError):
-    """The child has ended, hangs, or sends nonsense."""
+    """The strategy's process has exited, is hanging, or has sent an invalid reply."""
 
     def __init__(self, reason: str, *, has_hung: bool = False) -> None:
         super().__init__(f"its process {reason}")
@@ -54,7 +54,10 @@ class _Reply(msgspec.Struct):
 
 
 class FollowerProcess:
-    """Has the methods of a `Follower`. Each raises ProcessLostError, after which only `close` may be called."""
+    """Runs a book's strategy (a `Follower`) in a child process, and forwards calls to it.
+
+    A call raises ProcessLostError if the process fails. After that, only `close` may be called.
+    """
 
     def __init__(self, name: str, banned: Mapping[str, str]) -> None:
         """Start the child. `banned` has the reasons for which it must not run some `code`."""
@@ -77,11 +80,13 @@ class FollowerProcess:
         log.info("strategy process started", extra={"book": name, "pid": self._process.pid})
 
     def feed(self, entries: Iterable[Event]) -> None:
-        """See `Follower.feed`."""
+        """Pass journal entries to the strategy in the child process."""
         self._call("feed", *map(encode, entries))
 
     def answers(self, now: int) -> list[Event]:
-        """See `Follower.answers`."""
+        """Return the events that the strategy and the risk file want published at `now`, in ns, after
+        validating them.
+        """
         try:
             answers = [*map(decode, self._call("answers", b"%d" % now)[:MAX_ANSWERS])]
         except RefusedError as error:
@@ -91,11 +96,11 @@ class FollowerProcess:
         return answers
 
     def snapshot(self) -> bytes:
-        """See `Follower.snapshot`."""
+        """Return the strategy's serialized state; empty if there is none to save."""
         return b"".join(self._call("snapshot"))
 
     def restore(self, data: bytes) -> bool:
-        """See `Follower.restore`."""
+        """Restore the strategy's state from a snapshot, and return whether that succeeded."""
         self._call("restore", data)
         return self.seq > 0
 

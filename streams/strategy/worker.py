@@ -27,7 +27,7 @@ from quorum.streams.strategy.process import FollowerProcess, ProcessLostError
 
 SAVE_EVERY_NS = 60 * NS_PER_S
 SAVED_BYTES_A_ROUND = 200_000
-"""A larger state is saved less often."""
+"""Each multiple of this many bytes in a strategy's snapshot delays the next one by another `SAVE_EVERY_NS`."""
 MAX_WAITING = 200
 """Batches kept for a process that is busy. It reads older ones from the log."""
 RETRY_S, END_S = 1.0, 3.0
@@ -61,7 +61,7 @@ class StrategyLog(Protocol):
 
 
 class HostedBook:
-    """A follower, and its place in the log."""
+    """One book's running strategy, and the position in the log up to which it has read."""
 
     def __init__(self, name: str, follower: Follower | FollowerProcess) -> None:
         self.name, self.follower = name, follower
@@ -86,7 +86,10 @@ class HostedBook:
         return batch.entries[0].seq <= seq + 1
 
     def is_retried_by(self, batches: Iterable[Batch]) -> bool:
-        """Return whether an operator resumes the book with the same code that is not loaded, as after trusting it."""
+        """Return whether these entries call for another attempt to load code that could not be loaded.
+
+        That is the case if an operator resumes the book without changing its settings, as after trusting its file.
+        """
         follower = self.follower
         kinds = {type(entry) for batch in batches for entry in batch.entries if entry.seq > follower.seq}
         return not follower.is_loaded and BookResumed in kinds and BookChangeRequested not in kinds
@@ -103,7 +106,7 @@ class HostedBook:
 
 
 class Followers:
-    """Keeps some followers at the end of their journal, and publishes their answers."""
+    """Feeds new journal entries to the strategies of some books, and publishes their answers."""
 
     def __init__(
         self, strategy_log: StrategyLog, clock: Callable[[], int], start: Callable[[str], Follower | FollowerProcess]
@@ -115,12 +118,15 @@ class Followers:
         """The books that have ended, or that run elsewhere."""
 
     def drop(self, name: str) -> None:
-        """Follow a book no further."""
+        """Stop running the strategy of the book `name`."""
         self.books.pop(name, None)
         self.dropped.add(name)
 
     def process(self, batches: Iterable[tuple[str, Batch]], starting: Iterable[str] = ()) -> None:
-        """Take the newest entries, each batch with the name of its book. Books that are `starting` need none."""
+        """Pass each (book name, batch) to that book's strategy, and publish the answers.
+
+        Books in `starting` are restored and brought up to date even if they have no batch.
+        """
         advanced, lost = set[str](), set(starting)
         for name, batch in batches:
             book = self.books.get(name)
@@ -189,12 +195,12 @@ class IsolatedBook:
         self._wake.set()
 
     def stop(self) -> None:
-        """Ask it to save its state and end."""
+        """Ask the book's strategy process to save its state and exit. Does not wait."""
         self._stopping.set()
         self._wake.set()
 
     def kill(self) -> None:
-        """End its process at once."""
+        """Kill the book's strategy process without saving its state."""
         if self._process:
             self._process.kill()
 

@@ -59,5 +59,5 @@ ccxt.pro = _import_lazily("ccxt.pro")
 
 
 def exchange_like(name: str) -> str:
-    """Return the id of the exchange that `name` nearly is, or an empty string."""
+    """Return the id of the exchange of which `name` may be a misspelling, or an empty string if there is none."""
     return "".join(get_close_matches(name.lower(), ccxt.exchanges, 1, NEAR))

@@ -65,7 +65,7 @@ def _is_near(host: str, no_proxy: str) -> bool:
 
 
 def proxies_for(url: str) -> dict[str, str]:
-    """Return the `proxies` of a call of requests. An empty one keeps it from choosing its own."""
+    """Return the `proxies` argument for the requests library. An empty address forces a direct connection."""
     proxy = proxy_for(url)
     return {urlsplit(url).scheme: proxy.url if proxy else ""}
 

@@ -11,7 +11,10 @@ from quorum.display.formats import moment
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 
 MAX_TEXT_CHARS = 550
-"""Fits Slack's 3,000 characters even if each becomes `&amp;`. The topic `alerts` has the full text."""
+"""Maximum length of an alert's text in a message; the topic `alerts` has the full text.
+
+This fits Slack's limit of 3,000 characters even if every character is escaped as `&amp;`.
+"""
 REPEAT = "Sent again: an earlier attempt may have reached you."
 KINDS: dict[NoticeKind, tuple[str, str]] = {
     "loss": ("a loss limit is reached", "runbook/loss"),
@@ -55,7 +58,7 @@ class Message(NamedTuple):
     title: str
     body: str
     confirmation: str = ""
-    """Id of the trade that waits for an answer, unless it has lapsed."""
+    """Id of the trade that this alert asks a person to confirm; empty if there is none or the request has expired."""
 
 
 def message_of(notice: NoticeQueued, now: int, *, is_repeat: bool = False) -> Message:

@@ -107,9 +107,12 @@ class Route(Section, frozen=True, kw_only=True):
     to: Annotated[tuple[str, ...], Meta(min_length=1)]
     min_severity: Severity = "warning"
     kinds: tuple[NoticeKind, ...] = ()
-    """`fill` and `summary` match if they are named here, whatever `min_severity` is."""
+    """The kinds of alert to send; empty means any kind.
+
+    If `fill` or `summary` is listed, it is sent whatever `min_severity` is.
+    """
     books: tuple[str, ...] = ()
-    """Alerts about the whole cluster match every list of books."""
+    """The books whose alerts to send; empty means all. Alerts about the whole cluster match any list."""
     quiet: QuietHours | None = None
 
     def matches(self, notice: NoticeQueued) -> bool:
@@ -134,7 +137,7 @@ class SummaryTime(Section, frozen=True, kw_only=True):
         zone_of(self.zone)
 
     def last_before(self, now: int) -> int:
-        """Return the last such time up to and including `now`, both in ns."""
+        """Return the latest time at or before `now` at which a daily summary was due. Both times are in ns."""
         zone, at = zone_of(self.zone), time.fromisoformat(self.at)
         today = datetime.fromtimestamp(now // NS_PER_S, zone).date()
         times = (int(datetime.combine(today - timedelta(n), at, zone).timestamp()) * NS_PER_S for n in count())
@@ -151,9 +154,9 @@ class Routes(Section, frozen=True, kw_only=True):
     """Variable with an address that is requested every minute while alerts work."""
     loss_pct: Annotated[float, Meta(gt=0, le=100)] = 5.0
     lake_lag_min: Annotated[int, Meta(ge=1, le=10_080)] = 15
-    """Time for which a record may wait for the archiver. It must be longer than the archiver's `--every`."""
+    """Minutes that archiving may lag before an alert is raised. It must exceed the archiver's `--every`."""
     grace_s: Annotated[int, Meta(ge=1, le=3_600)] = 30
-    """Time for which a condition must hold before it is reported, and be gone before it is resolved."""
+    """Seconds for which a problem must last before it is reported, and be absent before it counts as resolved."""
 
     def __post_init__(self) -> None:
         """Reject unknown channels, channels that would never get an alert, and two readers of one bot."""

@@ -42,12 +42,12 @@ class Request(NamedTuple):
     """What someone has written to the bot, or the button that they have pressed."""
 
     id: str
-    """The same each time that Telegram delivers it."""
+    """The request's id, which stays the same if Telegram delivers the request again."""
     user: int
     chat: int
     text: str
     sent_at: int
-    """In ns. Telegram does not date a press, so that has the earliest time at which it can have happened."""
+    """When the request was sent, in ns. A button press has no timestamp, so it gets the earliest possible time."""
     press: str = ""
     """Telegram's id of the press; empty for a message."""
     is_original: bool = True

@@ -18,9 +18,9 @@ from quorum.connectors.retry_after import retry_delay_s
 from quorum.schemas.errors import ProxyError, QuorumError, SecretError
 
 TIMEOUT_S = 10.0
-"""Limit on each read and write."""
+"""Timeout of each network read and write, in seconds."""
 ATTEMPT_S = 30.0
-"""Limit on a whole attempt. A server that answers byte by byte never reaches `TIMEOUT_S`."""
+"""Timeout of a whole delivery attempt, in seconds. A server that answers byte by byte never hits `TIMEOUT_S`."""
 P = ParamSpec("P")
 
 

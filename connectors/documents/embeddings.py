@@ -31,7 +31,7 @@ SHA256 = {
 WIDTH = 384
 BATCH = 128
 MAX_TOKENS = 256
-"""Where sentence-transformers cuts a text for this model."""
+"""Maximum number of tokens of a text that MiniLM reads, the same limit as in sentence-transformers."""
 TITAN, TITAN_WAIT_S = "amazon.titan-embed-text-v2:0", 10.0
 TITAN_USD_PER_TOKEN = Decimal("0.00000002")
 """Bedrock's price on demand in the United States."""
@@ -40,7 +40,10 @@ Embed = Callable[[str], npt.NDArray[np.float64]]
 
 @cache
 def embedder(name: str) -> Embed:
-    """Return the function that embeds a text with `minilm` or `titan`. Both raise QuorumError."""
+    """Return the function that embeds a text with the model `minilm` or `titan`.
+
+    Raises QuorumError if the model cannot be loaded. The returned function may raise it too.
+    """
     try:
         if name == "titan":
             return _titan()

@@ -25,7 +25,7 @@ SUFFIXES = (".txt", ".md", ".htm", ".html", ".pdf", *_LINES)
 
 
 class Stated(msgspec.Struct, frozen=True):
-    """A line of a JSON file, or what the user says of all documents."""
+    """A document's fields as given in one line of a JSON file, or the user's defaults for all imported documents."""
 
     known_at: str = ""
     key: str = ""
@@ -35,7 +35,7 @@ class Stated(msgspec.Struct, frozen=True):
 
 
 def read_documents(path: Path, stated: Stated) -> Iterator[Document]:
-    """Yield a file's documents. `stated` has what they do not say themselves. Raises ArchiveError."""
+    """Yield a file's documents, filling missing fields from `stated`. Raises ArchiveError if the file is unusable."""
     place, name = str(path), path.name.lower()
     try:
         if not name.endswith(_LINES):

@@ -28,9 +28,11 @@ from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.parts import Passage
 
 UNIT = 32_767
-"""Length of a stored embedding."""
+"""Euclidean norm to which an embedding is scaled before it is stored as integers."""
 NEWNESS, HALF_LIFE_NS = 0.2, 90 * NS_PER_DAY
-"""What a new passage gains in cosine similarity, and the age at which it gains half. A company's filings read alike."""
+"""The recency bonus in a search: a new passage gains 0.2 in cosine similarity, and one that is 90 days old half of
+that. A company's filings read so much alike that similarity alone would not favor the latest.
+"""
 _TABLES = """
 create table if not exists model (name text not null);
 create table if not exists passages (
@@ -51,7 +53,7 @@ class Document(NamedTuple):
     source: str
     title: str
     passages: dict[int, str]
-    """By their place in the document, from 1."""
+    """The text of each passage, by its number in the document, starting at 1."""
 
 
 class Library:
@@ -195,9 +197,10 @@ def undocumented(book: Book) -> Iterator[str]:
 
 
 def passages_for(book: Book, request: PassagesRequested) -> tuple[Passage, ...]:
-    """Return what a book's library has for a request. Raises QuorumError.
+    """Return the passages that best match a request; empty if the book has no library.
 
-    The instrument's documents take turns with the market's: its name in a headline would crowd out every playbook.
+    Passages about the instrument alternate with those about the whole market, which the instrument's name in the query
+    would otherwise crowd out. Raises QuorumError if the search fails.
     """
     if not (book.documents and (library := library_of(book))):
         return ()

@@ -15,12 +15,19 @@ from quorum.schemas.base import NS_PER_MS
 Row = dict[str, Any]
 PAGE = 10_000
 MAX_QUOTE_AGE_MS = 60_000
-"""A closed or halted market answers with its last quote for days."""
+"""Quotes older than this many ms are dropped, because a closed or halted market repeats its last quote for days."""
 MAX_SPREAD = 0.01
-"""Share of the bid. IEX alone is often far from the national quote, and would trigger stops that no trade reached."""
+"""Widest accepted spread, as a fraction of the bid.
+
+Wider quotes are dropped, because IEX alone is often far from the national best quote and would trigger stops at prices
+that never traded.
+"""
 ACTIONS_PAGE = 1_000
 PROCESSED_WITHIN = timedelta(days=90)
-"""Alpaca selects actions by the day on which it processes them. For a dividend, that is the day of payment."""
+"""Margin added to both ends of a request for corporate actions.
+
+Alpaca selects them by processing date rather than ex-date, and processes a dividend on its payment date.
+"""
 _SUBJECTS = "symbol", "acquiree_symbol", "source_symbol", "old_symbol"
 """Fields that name the stock whose holders an action concerns."""
 _Coins: Any = ccxt.async_support.alpaca
@@ -40,7 +47,10 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
         self.apiKey = self.secret = "none"  # noqa: S105 - a test venue needs no key, but ccxt does
 
     async def fetch_markets(self, _params: object = None) -> list[Row]:
-        """Return the stocks that have ever been quoted. The host of the list of assets depends on the kind of key."""
+        """Return the configured stocks for which Alpaca has a quote.
+
+        Alpaca's list of assets is not used, because its host differs between paper and live keys.
+        """
         stock = {"quote": "USD", "type": "spot", "spot": True, "precision": {"amount": None, "price": None}}
         return [
             stock | {"id": symbol, "symbol": symbol, "base": self._tickers[symbol]} for symbol in await self._latest()
@@ -82,7 +92,10 @@ class AlpacaStocks(_Coins):  # type: ignore[misc]
             query = query | {"page_token": page["next_page_token"]}
 
     async def fetch_time(self) -> int | None:
-        """Return the time of the last response in ms. The host of Alpaca's clock depends on the kind of key."""
+        """Return Alpaca's time in ms from the last response's Date header, or None if there is none.
+
+        Alpaca's clock endpoint is not used, because its host differs between paper and live keys.
+        """
         sent = parsedate_tz((self.last_response_headers or {}).get("Date", ""))
         return mktime_tz(sent) * 1000 if sent else None
 

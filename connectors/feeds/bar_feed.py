@@ -42,21 +42,32 @@ BARS_PAGE = 500
 ASK_AT_S = (2, 4, 7, 10, 15, 22, 32, 45, 55)
 """Seconds after a bar's end at which it is requested, until it is final."""
 SPARSE_ASK_AT_S = (2, 10, 32)
-"""The same at a venue that omits candles without trades, where most further requests would find nothing."""
+"""Seconds after a bar's end at which it is requested, at venues that omit candles without trades.
+
+There are fewer attempts than in `ASK_AT_S`, because most would find nothing.
+"""
 RETRY_S, IDLE_RETRY_S = 30, 300
-"""Seconds between later requests, before and after `LONGEST_LAG_NS`."""
+"""Seconds between requests for a missing bar: at first, and once the bar is older than `LONGEST_LAG_NS`."""
 SETTLE_NS = 45 * NS_PER_S
-"""Minimum age of a final candle without a successor. Alpaca adds late trades after 30 s, and a bar that is 60 s late
-opens no position."""
+"""Time in ns after its end at which a candle can count as final although no later candle exists.
+
+Alpaca adds late trades after 30 s, and a bar that is 60 s late can no longer open a position.
+"""
 UNCHANGED_SHARE, MAX_UNCHANGED_NS = 0.6, 2 * NS_PER_MIN
-"""A candle that changed after its end must stay the same for this share of that delay, up to the maximum."""
+"""How long a revised candle must stay unchanged to count as final: a fraction of its delay, and a cap in ns.
+
+A candle that last changed 100 s after its end must stay the same for another 60 s.
+"""
 GAP_WAIT_NS, MAX_GAP_WAIT_NS = 25 * NS_PER_S, 5 * NS_PER_MIN
-"""How long a final bar waits for an earlier one that replies omit, and how long if no reply reaches that far."""
+"""Time in ns for which later bars are held back while an earlier bar is missing.
+
+The first limit applies if the venue's replies skip that bar, and the second if no reply has covered its time.
+"""
 MAX_HOLD_NS = 7 * NS_PER_S
-"""How long quotes wait for missed bars whose requests fail. Stops need the quotes."""
+"""Longest time in ns that quotes are held back while requests for missed bars fail, since stops need quotes."""
 OVERDUE_NS = NS_PER_MIN
 REGULAR_BARS = 30
-"""Number of bars in a row after which a gap is unusual again."""
+"""Number of consecutive bars after which a market counts as trading regularly, so that a gap is unexpected."""
 
 
 def last_close(now: int, interval_ns: int) -> int:
@@ -124,7 +135,10 @@ class Bars:
         self._next_ms = newest.occurred_at // NS_PER_MS
 
     def holds_quote(self) -> bool:
-        """Return whether a quote has to wait for missed bars. It shows that the venue is up, so they are requested."""
+        """Return whether quotes must be held back until the missed bars are published.
+
+        A quote shows that the venue is reachable, so the first held quote also triggers a request for those bars.
+        """
         if not (self.has_caught_up or self._holding_since):
             self._holding_since = self._sink.now()
             self._wanted.set()

@@ -35,11 +35,11 @@ TRADE_BUFFER_SIZE = 10_000
 RATES_PER_PAGE = 100
 """Funding rates per request; OKX returns no more."""
 RATES_SPAN_MS = (RATES_PER_PAGE - 1) * 3_600_000
-"""A span that fits a page even while funding is hourly."""
+"""Time span of one request for funding rates, in ms. It fits on one page even if funding is hourly."""
 CANDLES_PER_PAGE = 300
 """Candles per request if ccxt does not know the exchange's limit."""
 LONGEST_LAG_NS = 20 * NS_PER_MIN
-"""Age from which a candle without a successor needs no second look. Delayed data is 15 minutes late."""
+"""Age in ns from which the newest candle counts as final without a recheck. Delayed data is 15 minutes late."""
 MAX_REASON_CHARS = 300
 FIRST_ERROR_STATUS = 400
 Ticker = dict[str, Any]
@@ -71,23 +71,26 @@ class Traits(Struct, frozen=True):
     """How past trades can be paged without losing any: by the consecutive numbers of aggregate trades, or by a time in
     ns that each response gives for the next request."""
     polls_book: bool = False
-    """Whether only its order book shows a quote with sizes by REST without a key."""
+    """Whether REST quotes must come from the order book, because no other public endpoint gives their sizes."""
     trade_type: str = ""
     """Field of a streamed trade that tells whether it was made in the order book."""
     ticker_sizes: bool = False
     """Whether its tickers are known to have the sizes of bid and ask."""
     rates_end: str = ""
-    """Parameter for the end of a span, if it returns the span's newest funding rates instead of the oldest."""
+    """Name of the end-time parameter, for venues that return a period's newest funding rates first; else empty."""
     zoned: tuple[str, ...] = ()
-    """Candles that begin by another clock than UTC, so they are joined from shorter ones."""
+    """Timeframes whose candles are not aligned to UTC at this venue, and so are built from shorter candles."""
     zoned_streams: tuple[str, ...] = ("6h", "12h", "1d")
-    """Candles that may do so by WebSocket, as at OKX: ccxt asks for those of UTC only by REST."""
+    """Timeframes whose WebSocket candles may not be aligned to UTC. At OKX, ccxt asks for UTC only over REST."""
     contracts: int | str = ""
-    """Field of a candle with its volume in contracts, the unit of orders and trades, if ccxt reads that in coins."""
+    """Index or name of the raw candle field with the volume in contracts, the unit of orders and trades.
+
+    It is set only for venues where ccxt would read the volume in coins.
+    """
     limit_hides_past: bool = False
     """Whether a request with a limit returns a contract's newest candles, whatever its start."""
     gapless: bool = False
-    """Whether it never closes and lists candles without trades too, so that a missing candle is a fault."""
+    """Whether the venue never closes and lists candles without trades too, so that a missing candle is an error."""
     candle_pause_s: float = 3.0
     """Longest pause between two updates of a busy market's candle. After a longer one, some may have been lost."""
 

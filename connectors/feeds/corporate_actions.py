@@ -27,20 +27,32 @@ from quorum.schemas.zones import zone_of
 
 ZONE = "America/New_York"
 POLL_NS, RETRY_NS = 15 * NS_PER_MIN, NS_PER_MIN
-"""Time between two requests for a stock's actions, and the same after a failure or while its prices wait."""
+"""Time in ns between requests for a stock's corporate actions: normally, and after a failure or while the stock's
+prices are held back.
+"""
 TRIES = 3
-"""Number of requests in a row after which a source counts as down, and prices no longer wait for it."""
+"""Number of consecutive failed requests after which prices are published without waiting for corporate actions."""
 CHECK_S = 5.0
 PAUSE_S = 1.0
-"""Pause before and after an action. Prices and fills travel on other topics, and could overtake it."""
+"""Seconds to pause before and after publishing a corporate action.
+
+Prices and fills travel on other topics, and could otherwise arrive on the wrong side of it.
+"""
 LATE = timedelta(days=14)
 """How long after its ex-date an action is still looked for."""
 USUAL_RATIOS, NEAR, NO_MARKET_MOVE = (1.5, 2.0, 3.0), 0.05, 3.5
-"""A night's jump looks like a split if its factor is this near to a usual ratio, or above the last figure."""
+"""Thresholds for suspecting an unannounced split.
+
+An overnight price jump is suspect if its factor is within `NEAR` of one of the `USUAL_RATIOS`, or above
+`NO_MARKET_MOVE`.
+"""
 UNCHECKED_JUMP = 1.2
-"""While the source is down, so does any factor above this."""
+"""While corporate actions cannot be fetched, any overnight jump by more than this factor is a suspected split."""
 DOUBT_ENDS = time(15, 30)
-"""Local time at which a jump that the source does not explain counts as a move, so that the book can act that day."""
+"""New York time at which a suspected split that no source confirms is accepted as a real price move.
+
+It is before the close, so that the book can still trade that day.
+"""
 RUNBOOK = "see docs/runbook/changed-shares.md"
 _FOLLOWED: tuple[Literal["split", "dividend"], ...] = ("split", "dividend")
 Price = TypeVar("Price", bound=BarClosed | QuoteTicked)
@@ -95,7 +107,7 @@ def actions_of(listed: Iterable[Announced], symbol: str, key: str) -> list[Actio
 
 
 def shares_after(actions: Iterable[ActionTaken], at: int) -> float:
-    """Return how many shares the splits from a time on make of one."""
+    """Return how many shares one share becomes through the splits at or after `at`, in ns; 1 if there are none."""
     return prod(each.per_share for each in actions if each.action == "split" and each.occurred_at >= at)
 
 
@@ -110,7 +122,7 @@ def _per_share(price: Price, shares: float) -> Price:
 
 
 def restated(candles: Iterable[Candle], actions: Sequence[ActionTaken], length_s: int) -> list[Candle]:
-    """Return candles of at most a day, as they were traded, in the shares after all these actions."""
+    """Return candles with prices and volumes adjusted for later splits. `length_s` must be at most a day."""
     shares = ((row, shares_after(actions, row[0] * NS_PER_MS + length_s * NS_PER_S)) for row in candles)
     return [[row[0], *(price / new for price in row[1:5]), row[5] * new] if new != 1 else row for row, new in shares]
 
@@ -144,7 +156,10 @@ class _Stock:
 
 
 class ActionGate:
-    """The sink of a feed of stocks. It outlives the feed's connections, so each problem is reported once."""
+    """Holds back a stock's prices until the splits and dividends that precede them have been published.
+
+    It is kept across the feed's reconnects, so each problem is reported once.
+    """
 
     def __init__(self, source: str, keys: Mapping[str, str], *, has_adjusted_bars: bool = False) -> None:
         """`keys` has the event key of each of the `source`'s symbols. Events with other keys pass unchanged.

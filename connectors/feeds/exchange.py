@@ -52,11 +52,14 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 
 FUNDING_POLL_S = 30.0
-"""Half the default of `stale_s`, so that a feed of nothing but rates does not count as silent."""
+"""Seconds between polls of funding rates: half the default `stale_s`, so a feed of only rates is never stale."""
 SAMPLE_CHECKS = 10
 """Number of times in `quote_every_s` that held quotes are looked at."""
 HOURS_PER_OPEN_HOUR, LONGEST_CLOSE_NS = 6, 5 * NS_PER_DAY
-"""How much further back the history of a stock begins. It trades for 32.5 of a week's 168 hours."""
+"""Factor and margin (in ns) by which a request for a stock's history is lengthened to allow for closed markets.
+
+A stock trades for only 32.5 of a week's 168 hours.
+"""
 FETCHED = "fetched"
 """Marks a ticker that a request has returned."""
 Job = Coroutine[Any, Any, None]
@@ -65,12 +68,15 @@ _PREPARED: dict[bytes, dict[str, Any]] = {}
 
 
 class Past(NamedTuple):
-    """What a venue has of an instrument's past."""
+    """An instrument's historical bars and corporate actions, as fetched from a venue."""
 
     bars: list[BarClosed]
-    """Oldest first, in the shares after the `actions`."""
+    """The bars, oldest first, adjusted for the splits in `actions`."""
     actions: list[ActionTaken] | None
-    """Those up to the last bar, or up to a split since. None if unknown, and the venue has adjusted the bars."""
+    """The corporate actions up to the last bar, or up to a later split.
+
+    None if they are unknown, in which case the venue has adjusted the bars itself.
+    """
 
 
 class Exchange:

@@ -33,11 +33,11 @@ TEST_VENUE = "testvenue"
 """Venue of instruments whose market is invented in the process that runs their feed."""
 QUOTE_EVERY_S = 2.0
 QUOTES_PER_S = 5
-"""Most quotes of all instruments together. A large book gets each instrument's less often."""
+"""Maximum number of quotes per second for all instruments together. With more instruments, each gets fewer."""
 LEVELS = 20
-"""Depth of the quotes of a book that reads it."""
+"""Number of order book levels per side in the quotes, for a book that uses depth."""
 BACKFILL_BARS = 100_000
-"""Longest downtime whose bars are fetched: 69 days of minutes."""
+"""Maximum number of missed bars to fetch after downtime, which is 69 days of one-minute bars."""
 MAX_BACKFILL_S = 1e9
 IB_BACKFILL_S = TEXT_BACKFILL_S = 7 * 86_400
 YAHOO_REQUEST_S = 15.0

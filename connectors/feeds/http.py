@@ -50,9 +50,12 @@ class HttpFeed:
     FAILURES: ClassVar[Mapping[int | str, Failure]] = {401: "denied", 403: "denied", 429: "limited"}
     """Kind of failure by the service's error code or by status. Others are `bad_request`, from 500 `broken`."""
     WAITS_S: ClassVar[Mapping[Failure, float]] = {"network": 0.0, "limited": 30.0, "broken": 30.0}
-    """Wait if the response asks for none. After other failures it is at least `REFUSED_S`."""
+    """Seconds to wait after each kind of failure, unless the response names a delay.
+
+    Kinds that are not listed wait at least `REFUSED_S`.
+    """
     ADVICE: ClassVar[Mapping[int, str]] = {}
-    """What to do about a status."""
+    """Advice to add to the error message, by HTTP status."""
 
     def __init__(
         self,

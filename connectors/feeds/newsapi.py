@@ -70,7 +70,10 @@ class NewsApi(HttpFeed):
         **dict.fromkeys(("rateLimited", 426), "limited"),
     }
     WAITS_S: ClassVar[Mapping[Failure, float]] = {**HttpFeed.WAITS_S, "limited": 900.0}
-    """Requests are counted per day or per twelve hours, so an early retry only uses them up."""
+    """Seconds to wait after each kind of failure.
+
+    The wait after a rate limit is long, because NewsAPI counts requests per day or per twelve hours.
+    """
 
     def __init__(self, name: str, settings: NewsApiFeed) -> None:
         """Raises SecretError if the key is missing or not bound to `url`, and FeedError if there are too many words."""

@@ -37,7 +37,7 @@ class Newest(NamedTuple):
     """Unix time in ns."""
     id: str
     price: float = 0.0
-    """See `price_of`."""
+    """The bar's close or the quote's mid price; 0 for other events."""
 
 
 def price_of(event: Event) -> float:

@@ -99,7 +99,7 @@ class XFeed(TextFeed, frozen=True, kw_only=True, tag="x"):
     """Posts from X's API v2: filtered stream, and recent search for missed posts."""
 
     stale_s: Annotated[float, Meta(gt=0, le=86_400)] = 25.0
-    """X sends a line at least every 20 s."""
+    """Seconds of silence after which the feed reconnects. X sends a keep-alive at least every 20 s."""
     bearer_token_env: Name = "X_BEARER_TOKEN"  # noqa: S105 - the variable's name, not the secret
     query: Annotated[str, Meta(max_length=400)] = "-is:retweet"
     """Added to the words in each rule, in X's query language."""
@@ -115,7 +115,7 @@ class NewsApiFeed(TextFeed, frozen=True, kw_only=True, tag="newsapi"):
     endpoint: Literal["everything", "top-headlines"] = "everything"
     language: Annotated[str, Meta(pattern="^([a-z]{2})?$")] = ""
     country: Annotated[str, Meta(pattern="^([a-z]{2})?$")] = ""
-    """Only for top-headlines, like `category`."""
+    """Two-letter country code, such as `us`; empty for no filter. Like `category`, it is only for top-headlines."""
     category: Annotated[str, Meta(pattern="^[a-z]*$")] = ""
     sources: Annotated[tuple[Name, ...], Meta(max_length=20)] = ()
     """NewsAPI's ids of publishers."""
@@ -218,7 +218,7 @@ class IbFeed(FeedSettings, frozen=True, kw_only=True, tag="ib"):
     host: Name = "127.0.0.1"
     port: Annotated[int, Meta(ge=1, le=65535)] = 7497
     client_id: Annotated[int, Meta(ge=0, le=2**31 - 1)] = 71
-    """Must be unique among the programs connected to the same TWS."""
+    """The API client id, which must be unique among the programs connected to the same TWS."""
     contracts: Annotated[dict[Name, IbContract], Meta(min_length=1)]
     """Contract by event key."""
     publish: Annotated[tuple[Literal["bars", "quotes"], ...], Meta(min_length=1)] = ("bars",)

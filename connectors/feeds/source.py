@@ -24,7 +24,7 @@ OVERLAP_NS = 3 * NS_PER_HOUR
 STATEMENTS_NS = 731 * NS_PER_DAY
 """How far back figures are published: a question shows the last annual one, and the one before it."""
 STATEMENTS_EVERY_NS = NS_PER_HOUR
-"""A company's figures come as one file of several megabytes."""
+"""Interval in ns between polls of financial statements. It is long because each poll downloads megabytes."""
 
 
 class PolledSource:

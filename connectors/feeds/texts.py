@@ -64,14 +64,14 @@ class TextPublisher:
         self._mark: dict[str, int] = {}
 
     def resume(self, since: Since) -> None:
-        """Continue from the newest events in `since`, and set the mark there."""
+        """Note the newest published text of each key from `since`, so that old texts that are resent can be skipped."""
         for (kind, key), newest in since.items():
             if kind is self._kind:
                 self._newest[key] = max(self._newest.get(key, 0), newest.occurred_at)
         self.mark()
 
     def mark(self) -> None:
-        """Set the mark: resent texts older than what has been published so far may be skipped."""
+        """Remember the time of each key's newest published text, as the reference for skipping resent texts."""
         self._mark = dict(self._newest)
 
     def publish(

@@ -59,7 +59,10 @@ class StreamWatch:
         self.missed_at = self.missed_at or self._sink.now()
 
     def take_request(self) -> bool:
-        """Return whether to request what the stream would push: always if it lags, and now and then if it is silent."""
+        """Return whether to poll this stream's data by REST now, and if so note the request.
+
+        A poll is always due while the stream is known to miss data, and at intervals while it is silent.
+        """
         now = self._sink.now()
         if is_due := bool(self._stale_ns) and (
             bool(self.missed_at) or now - max(self.heard_at, self._asked_at) >= self._stale_ns // 2

@@ -24,7 +24,7 @@ Row = dict[str, Any]
 PRICES = "Open", "High", "Low", "Close"
 DAY_MS = 86_400_000
 MAX_PRICE_AGE_MS = 120_000
-"""Age of the newest minute's beginning up to which the market counts as open."""
+"""The market counts as open if the newest one-minute bar began at most this many ms ago."""
 LONGEST_CLOSE = timedelta(days=7)
 """Each request begins this much earlier, because yfinance takes a period without prices for an unknown ticker."""
 _Exchange: Any = ccxt.async_support.Exchange
@@ -70,7 +70,7 @@ class YahooStocks(_Exchange):  # type: ignore[misc]
         return [[at - at % DAY_MS, *rest] for at, *rest in candles if at >= since]
 
     async def fetch_actions(self, symbols: Sequence[str], since: date) -> list[Announced]:
-        """See the function `fetch_actions`."""
+        """Return the splits and dividends of these stocks with an ex-date of `since` or later."""
         return await fetch_actions(symbols, since)
 
 

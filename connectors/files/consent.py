@@ -75,7 +75,10 @@ def guard_keys(code: Code) -> None:
 
 @contextmanager
 def claiming(folders: Iterable[Path]) -> Iterator[None]:
-    """Treat folders as the user's, and remember that if the block succeeds. Shared folders are left out."""
+    """Trust the code in these folders during the block, and permanently if the block succeeds.
+
+    Shared folders, such as Downloads, are left out.
+    """
     claimed = {each.resolve() for each in folders if not is_shared_folder(each)}
     _claimed.update(claimed)
     try:
@@ -98,11 +101,11 @@ class Handover(NamedTuple):
 
     @classmethod
     def of_this_process(cls) -> Handover:
-        """Return the withheld keys, and what has been decided and said about code."""
+        """Return this process's withheld keys, the code that it trusts, and the warnings that it has already shown."""
         return cls(WITHHELD.copy(), _vouched.copy(), _reported.copy())
 
     def accept(self) -> None:
-        """Take them over in the child."""
+        """Adopt the parent's withheld keys and trust decisions. Call this in the child process."""
         WITHHELD.update(self.withheld)
         _vouched.update(self.vouched)
         _reported.update(self.reported)

@@ -28,7 +28,10 @@ MAX_ANSWER_BYTES = 200_000
 """Maximum size of an answer. An answer with every text at its limit is longer, but no model writes one."""
 MAX_REASON_CHARS = 300
 CASH, ROUNDING = "CASH", 0.02
-"""Models like to list cash among the weights. It is ignored, unless it exceeds the rest by more than rounding."""
+"""The name under which models list cash among portfolio weights, and the tolerance for its weight.
+
+The cash weight is ignored, unless it exceeds what the other weights leave by more than the tolerance.
+"""
 OPTIONAL = ("size_hint", "stop_price", "target_price", "horizon_ms")
 """Fields that may be null."""
 _NOTES = ("key_factors", "risk_note")
@@ -96,7 +99,7 @@ SHORT_SCHEMA: dict[str, Any] = {
 """Schema for a local model. It is short because tokens are slow on a CPU, and it lists the confidences because
 llama.cpp's grammars cannot bound a fraction."""
 SHORT_FORM = "The JSON object has three fields: reasoning (one short sentence), action and confidence."
-"""Describes that schema to the model, which is constrained by it but never sees it."""
+"""Describes `SHORT_SCHEMA` in the prompt, because a local model is constrained by the schema but never sees it."""
 FORM = """\
 Your answer is one JSON object with these fields:
 - reasoning: why, in two or three sentences
@@ -125,7 +128,7 @@ class AnswerError(ValueError):
 
 
 def answer_schema(symbols: Symbols) -> dict[str, Any]:
-    """Return the JSON Schema of an answer. That of weights is also strict."""
+    """Return the JSON Schema of a vote or, if `symbols` is not empty, the strict schema of portfolio weights."""
     if not symbols:
         return ANSWER_SCHEMA
     weights = _closed({symbol: {"type": "number"} for symbol in symbols})

@@ -32,7 +32,7 @@ from quorum.schemas.book.book import ModelSettings
 
 _CACHED_TOKENS = ("cache_read_input_tokens", "cache_creation_input_tokens")
 CACHED_FOR_S = 300.0
-"""How long Anthropic keeps a prompt. Writing one costs a quarter more, and reading it a tenth."""
+"""Seconds for which Anthropic caches a prompt. A cache write costs 125 % of the usual price, and a read 10 %."""
 
 
 class _Block(msgspec.Struct, frozen=True):
@@ -147,7 +147,7 @@ class Messages(HttpProvider):
             return msgspec.convert(self._client.messages.batches.create(requests=requests).id, str)
 
     def find(self, name: str, count: int, since_s: float) -> list[str]:
-        """Return all recent batches of this size, because they have no names here."""
+        """Return the ids of batches of `count` requests created since `since_s`. Anthropic's batches have no names."""
         with self._as_call_errors():
             batches = self._client.messages.batches.list(limit=100)
             msgspec.convert(batches.data, list)  # the SDK takes a missing list for an empty one

@@ -131,7 +131,10 @@ class Chat(Struct, kw_only=True, omit_defaults=True, forbid_unknown_fields=True)
     def turns(
         self, text: Callable[[str], Json], call: Callable[[ToolCall], Json], result: Callable[[Message], Json]
     ) -> list[Json]:
-        """Return the other messages as alternating turns, with the blocks that these functions make."""
+        """Return the non-system messages as alternating user and assistant turns.
+
+        `text`, `call` and `result` convert a text, a tool call and a tool result to the provider's content blocks.
+        """
         blocks: list[tuple[str, Json]] = []
         for each in self.messages:
             if each.role == "tool":

@@ -58,7 +58,10 @@ WAIT_S = 0.5
 CHAT_TOKENS = 4096
 """Limit of a reply in a conversation, if neither the request nor the book sets one."""
 MIN_CONTEXT_TOKENS = 1024
-"""No server cuts a prompt to fewer tokens. A lower count is a placeholder, or leaves out what was cached."""
+"""Smallest reported prompt size that can indicate a truncated prompt.
+
+No server truncates to fewer tokens, so a lower count is a placeholder or leaves out cached tokens.
+"""
 Emit = Callable[[CallEvent], None]
 _Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
@@ -73,7 +76,7 @@ class Step(NamedTuple):
     """The texts that tools have returned before it."""
 
     def marked(self, started: ModelCallStarted) -> ModelCallStarted:
-        """Return the start of a call as this step."""
+        """Return a `ModelCallStarted` event labeled with this step's session and number."""
         own_id = f"{self.session}/{self.number}/{started.attempt}" if self.session else started.id
         return replace(started, id=own_id, session=self.session, step=self.number, sent=tidied("text", self.sent))
 
@@ -82,7 +85,7 @@ class Call(NamedTuple):
     """A completed call and its result."""
 
     result: Opinion | CallError | None
-    """None for a reply in a conversation."""
+    """The parsed vote or the error; None for a successful call in an agent's conversation, which is not a vote."""
     reply: Reply
     cost_usd: Decimal
 
@@ -144,7 +147,7 @@ class ModelClient:
         return self.vote(request, render(request), time.monotonic() + within_s - SPARE_S, Step())
 
     def vote(self, request: VerdictRequested, rendered: Rendered, until: float, step: Step) -> Answer:
-        """Answer this prompt by a monotonic time, in s."""
+        """Ask the model for its vote on a rendered prompt. `until` is the deadline, as a `time.monotonic()` value."""
         calls: list[Call] = []
         correction, is_retry = "", False
         for attempt in range(1, MAX_LESSONS + 3):

@@ -1,7 +1,8 @@
-"""Learns a server's dialect from its refusals.
+"""Learns which request fields a model's server accepts.
 
-Servers that claim one protocol accept different fields, and say so only when they refuse a request, which is free. Each
-lesson sets or removes one field for the rest of the process, so there are few, and none lifts the limit on tokens.
+Servers with the same protocol accept different fields, and reveal this only by rejecting a request, which costs
+nothing. Each rejection sets or removes one field for the rest of the process. The limit on reply tokens is never
+removed.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from quorum.connectors.models.provider import CallError
 from quorum.schemas.book.book import ModelSettings
 
 MAX_LESSONS = 8
-"""Maximum number of refusals that one question may take to find a wording."""
+"""Maximum number of rejected requests per question while learning which fields a server accepts."""
 _JSON_MODE = {"type": "json_object"}
 DISPENSABLE = {
     "temperature": "temperature",
@@ -39,7 +40,7 @@ log = getLogger("quorum.models")
 
 
 class Wording(NamedTuple):
-    """How requests to a server are worded."""
+    """The fields and options to use in requests to one server."""
 
     fields: dict[str, Any]
     """Fields of a request that the server may refuse."""
@@ -82,7 +83,7 @@ def chosen_fields(settings: ModelSettings) -> dict[str, Any]:
 
 
 def reworded(sent: Wording, complaint: str) -> Wording | None:
-    """Return a wording that avoids what a server complains about, or None if there is none."""
+    """Return request options adjusted to a server's error message `complaint`, or None if no adjustment is known."""
     fields = sent.fields
     if not sent.thinking_field and (wanted := re.search("thought_signature|reasoning_content", complaint)):
         return sent._replace(thinking_field=wanted[0])

@@ -98,7 +98,7 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
 
 
 def broken_off(error: CallError) -> CallError:
-    """Return an error as one that came after the model had begun. Whatever its code, the call is not free."""
+    """Return the error marked as possibly billed, because it came after the model had started to answer."""
     if error.outcome == "unparsable":
         return error
     return CallError(error.outcome, error.detail, LOST, retry_after_s=error.retry_after_s)

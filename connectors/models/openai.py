@@ -28,7 +28,10 @@ from quorum.schemas.book.book import ModelSettings
 
 _PATH = "/v1/chat/completions"
 ROUTER = "https://openrouter.ai/"
-"""Its price depends on the seller that it picks for a call. Other gateways' `cost` may be in any currency."""
+"""OpenRouter's address, the only service whose reported `cost` is used.
+
+Its price depends on the provider that it picks for a call. Other gateways may report a cost in any currency.
+"""
 _MAX_CHARGE_USD = 1_000
 _BROKEN_OFF = frozenset({"error", "abort", "network_error", "insufficient_system_resource"})
 """Finish reasons that mean that the service failed, not the model."""

@@ -8,7 +8,7 @@ from threading import Lock
 from quorum.connectors.models.provider import CallError
 
 LONGEST_GUESS_S = 60.0
-"""Most rate limits count calls or tokens per minute."""
+"""Longest pause, in seconds, after a rate limit that names no delay. Most rate limits count per minute."""
 
 
 class Pause:
@@ -22,7 +22,7 @@ class Pause:
         self.reason = ""
 
     def learn(self, error: CallError | None, now: float) -> None:
-        """Take note of how a call has ended."""
+        """Update the pause after a call. `error` is None if the call succeeded."""
         with self._lock:
             if error is None:
                 self._guess_s = self._first_guess_s

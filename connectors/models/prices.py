@@ -161,7 +161,7 @@ def worst_cost(price: Price, rendered_bytes: int, max_reply_tokens: int) -> Deci
 
 
 def worst_calls(book: Book, name: str, rendered_bytes: int) -> tuple[int, int, ModelSettings]:
-    """Return the most calls of a voter for a question without retries, the most bytes of one, and its dearest model."""
+    """Return a voter's worst case for one question: (calls without retries, bytes per call, most expensive model)."""
     settings = book.models[name]
     if settings.uses:
         used = (book.models[each] for each in settings.uses)

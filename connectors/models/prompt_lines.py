@@ -30,7 +30,7 @@ def number(value: float, digits: int = 6) -> str:
 
 
 def age(at: int, now: int) -> str:
-    """Return the time between two moments in ns, in the largest unit that it has two of."""
+    """Format the time from `at` to `now`, both in ns, in the largest unit that fits twice: `90 min`, but `2 h`."""
     seconds = max(now - at, 0) // NS_PER_S
     units = ("days", DAY_S), ("h", 3_600), ("min", 60)
     return next((f"{seconds // size} {name}" for name, size in units if seconds >= 2 * size), f"{seconds} s")

@@ -39,7 +39,7 @@ MAX_DETAIL_CHARS = 300
 CONNECT_S = 5.0
 """Time limit for connecting, in seconds. A reachable provider accepts a connection sooner."""
 OTHERS = ""
-"""Among the results of a batch: the key of what became of the requests that have no result of their own."""
+"""Key, in a batch's results, of the outcome that applies to every request without a result of its own."""
 Outcome = Literal["refused", "throttled", "timeout", "unavailable", "unparsable"]
 _KEY_LIKE = re.compile(r"(?<!\S)(?=\S*\*\*)\S+|\b(?:sk|pk|key)[-_]\S+|\bBearer \S+", re.IGNORECASE)
 """Matches what is marked as a key or part of one. Each word is checked once, so the time is linear in the length."""
@@ -64,11 +64,15 @@ class Reply(Record, frozen=True, kw_only=True):
     reply_tokens: int = UNKNOWN
     cached: Cached = UNCACHED
     charged_usd: Decimal = NOTHING
-    """What the service says that the call has cost, if it does."""
+    """The call's cost in USD as the service reports it; 0 if it reports none."""
 
 
 FREE, LOST = Reply(prompt_tokens=0, reply_tokens=0), Reply()
-"""The replies of a call that was not accepted, and of one for which the model may have run."""
+"""Placeholder replies for failed calls.
+
+`FREE` is for a call that was not accepted and costs nothing. `LOST` is for a call in which the model may have run, and
+is charged at the worst case.
+"""
 
 
 @dataclass(eq=False)
@@ -79,7 +83,7 @@ class CallError(Exception):
     detail: str
     reply: Reply = LOST
     may_retry: bool = False
-    """Whether a retry is not charged twice, or the model may correct its answer; `detail` then says how."""
+    """Whether a retry is allowed: the failed call was free, or `detail` tells the model how to correct its answer."""
     retry_after_s: float = 0.0
     complaint: str = field(default="", repr=False)
     """What the service objects to in the request, in lower case. It may contain a key: never show it."""

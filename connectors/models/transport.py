@@ -48,7 +48,7 @@ class Received(NamedTuple):
     """The data of its events, if it is a stream."""
 
     def response(self) -> httpx2.Response:
-        """Return it in the form that an SDK reads."""
+        """Return the received body as an HTTP 200 response that an SDK can parse."""
         kind = "application/json" if self.events is None else _STREAM
         return httpx2.Response(200, headers={"content-type": kind}, content=self.body)
 

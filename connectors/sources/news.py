@@ -31,9 +31,9 @@ class Subject(NamedTuple):
     """What the news is about."""
 
     symbol: str
-    """`NVDA` or `BTC`."""
+    """The ticker, such as `NVDA` or `BTC`."""
     name: str = ""
-    """As the press writes it: `Nvidia` or `Bitcoin`. GDELT searches for it."""
+    """The name that the press uses, such as `Nvidia` or `Bitcoin`. GDELT searches for it."""
     is_coin: bool = False
 
 

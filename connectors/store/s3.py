@@ -34,7 +34,7 @@ ATTEMPTS = 6
 PAUSE_S = 0.2
 """Pause before an interrupted body is read again, in seconds; doubled each time."""
 CONNECTIONS = 64
-"""Enough for a lake's verification, in which eight threads each call `get_all`."""
+"""Size of the connection pool: enough to verify a lake, where eight threads each call `get_all`."""
 _SETTINGS = Config(
     retries={"mode": "standard", "total_max_attempts": ATTEMPTS},
     connect_timeout=5,

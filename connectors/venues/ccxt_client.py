@@ -93,7 +93,7 @@ class Client:
 
     @contextmanager
     def urgently(self) -> Iterator[None]:
-        """Within the block, do not wait for the rate limit."""
+        """Send the requests made within the block immediately, without waiting for the rate limiter."""
         self._is_urgent = True
         try:
             yield
@@ -102,9 +102,10 @@ class Client:
 
     @contextmanager
     def giving_way(self, when: Callable[[], bool]) -> Iterator[None]:
-        """Within the block, stop waiting for a request that hangs once `when` is true.
+        """Within the block, abandon a hanging request as soon as `when()` is true, so that urgent work can go ahead.
 
-        That happens at most once a minute, so that a slow venue starves no call, and never in a recording.
+        This happens at most once a minute, so that calls to a slow venue still finish, and never while requests are
+        being recorded.
         """
         self._gives_way = bool if self.note or self._clock() < self._patient_until else when
         try:
@@ -152,7 +153,7 @@ class Client:
         return f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}" if self._url else url
 
     def focus(self, row: object) -> None:
-        """Quote only this row of the answer in an error. An alert has no room for a page."""
+        """Make later errors quote only this row of the response, because a whole page would not fit into an alert."""
         if isinstance(row, Mapping):
             self.answer = str({name: value for name, value in _masked(row).items() if value not in ("", None)})
         else:

@@ -17,7 +17,7 @@ from quorum.schemas.venue import Access, Market, OrderReport, Placement
 
 PAGE = 250
 STOP_ROOM = Decimal("0.05")
-"""Share of the trigger price by which a stop's limit lies beyond it."""
+"""Distance of a stop-limit order's limit beyond its trigger, as a fraction of the trigger price (0.05 is 5 %)."""
 _FAILURE = re.compile(r'"(?:error|\w+_failure_reason)":\s*"(?!UNKNOWN)([A-Z_]+)"')
 
 

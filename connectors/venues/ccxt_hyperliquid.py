@@ -24,7 +24,10 @@ from quorum.schemas.venue import Access, Market, OrderReport, Placement
 DIGITS = 5
 """Significant digits of a price. Whole numbers may have more."""
 SLIPPAGE = Decimal("0.08")
-"""Every order needs a limit. That of a market order or a stop is this far away, as on Hyperliquid's website."""
+"""How far the limit of a market or stop order lies from its price, as a fraction (0.08 is 8 %).
+
+Hyperliquid requires a limit on every order, and its website uses the same distance.
+"""
 LAG_MS = 15_000
 """Time that the trades of an ended order get to be listed. After `IN_FLIGHT_S`, the executor reports them missing."""
 _ACT = "privatePostExchange"

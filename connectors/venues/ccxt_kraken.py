@@ -25,7 +25,10 @@ PERMISSIONS = {
     "create-ws-token",
 }
 MIN_DEADLINE_MS, MAX_DEADLINE_MS = 5_000, 55_000
-"""Kraken takes a deadline that is 2 to 60 s ahead, and tells its time only in whole seconds."""
+"""Bounds of an order's deadline, in ms from now.
+
+They leave a margin within Kraken's 2 to 60 s, because Kraken reports its time only in whole seconds.
+"""
 
 
 class KrakenVenue(CcxtVenue):

@@ -14,9 +14,12 @@ from quorum.connectors.venues.ccxt_client import Client
 from quorum.schemas.backoff import backoff_s
 
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 300.0
-"""Time before a new connection. It grows fast, because each attempt may take a turn from the executor's calls."""
+"""First and longest pause before reconnecting, in seconds.
+
+The pause grows quickly, because each attempt may delay the executor's own requests.
+"""
 STEADY_S = 60
-"""A connection that has lasted this long ends a row of failures."""
+"""Seconds that a connection must last to reset the count of consecutive failures."""
 _SHARED = ("apiKey", "secret", "password", "walletAddress", "options")
 _logger = logging.getLogger(__name__)
 

@@ -32,7 +32,10 @@ class Call(NamedTuple):
     method: str
     """ccxt's name of the endpoint."""
     params: Any
-    """A text `$name` stands for one of `TableVenue._values`. A parameter whose value is None is left out."""
+    """The request's parameters.
+
+    A string `$name` is replaced by that entry of `TableVenue._values`, and a parameter whose value is None is left out.
+    """
     rows: str = ""
     """Dotted path to a list of rows, or to one row."""
     page: tuple[str, str, int] = ("", "", 0)
@@ -41,7 +44,10 @@ class Call(NamedTuple):
 
 
 class TableVenue(CcxtVenue):
-    """Carries out a subclass's table. Only the key's rights, the leverage and true oddities need code."""
+    """Base class of adapters that describe an exchange's API in tables such as `CALLS` and `FIELDS`.
+
+    A subclass needs code only for the key's permissions, the leverage, and what the tables cannot express.
+    """
 
     HAS_DERIVATIVES = HAS_STOPS = True
     LOOKUP_S = 1
@@ -53,7 +59,7 @@ class TableVenue(CcxtVenue):
     """Where each kind of row has each value. `a|b` is the first that is set, a last `|` makes the value optional, and
     `a -b c` is a sum. Rows whose `symbol` is another's are skipped."""
     WORDS: ClassVar[Mapping[str, object]] = {}
-    """The exchange's word in requests, where it is not ours. None: it has no such order."""
+    """Translates Quorum's terms to the exchange's in requests. None marks a kind of order that the exchange lacks."""
     MEANINGS: ClassVar[Mapping[str, Sequence[object]]]
     """The exchange's words for each side, status, type of trade and kind of liquidity in answers. Those for `placed`
     acknowledge an order without its number."""
@@ -63,7 +69,9 @@ class TableVenue(CcxtVenue):
     """Longest time that one query of the history covers."""
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
-        """Look the order up at once: these exchanges acknowledge it without saying what became of it."""
+        """Place an order and look it up immediately, because these exchanges' acknowledgments do not give its
+        status.
+        """
         answer = super().place(placements)
         with suppress(VenueError), self._client.urgently():
             if isinstance(answer, list) and (found := self.find(placements[0])):

@@ -66,14 +66,17 @@ class CcxtVenue(Venue):
     OPEN: ClassVar[tuple[str, ...]] = ("open", "canceling")
     """Statuses of an order that can still trade. ccxt passes on those that it does not know."""
     HAS_DERIVATIVES: ClassVar[bool] = False
-    """They need a named adapter, because ccxt unifies neither margin modes nor the sign of funding."""
+    """Whether the adapter supports perpetuals and futures.
+
+    The generic adapter does not, because ccxt unifies neither margin modes nor the sign of funding.
+    """
     HAS_STOPS: ClassVar[bool] = False
     HAS_PUSHES: ClassVar[bool] = False
     """Whether ccxt.pro's `watch_my_trades` has been tested."""
     HAS_UNIQUE_IDS: ClassVar[bool] = False
     AMENDS_STOPS: ClassVar[tuple[str, ...]] = ()
     ATTACHES_STOPS: ClassVar[tuple[str, ...]] = ()
-    """ccxt's types of market in which it does."""
+    """The ccxt market types, such as `swap`, in which an entry order can carry its stop."""
     IN_FLIGHT_S: ClassVar[int] = IN_FLIGHT_S
     LOOKUP_S: ClassVar[int] = 0
     """Both as in `Market`."""

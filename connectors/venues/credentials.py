@@ -16,7 +16,7 @@ from quorum.schemas.book.account import Account
 from quorum.schemas.errors import SecretError
 
 MIN_SECRET_CHARS = 32
-"""Length of a secret that a person chooses. Whoever reads `fills` can test guesses at it."""
+"""Minimum length of a signing secret that a person chooses. Anyone who can read `fills` can test guesses."""
 
 
 class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

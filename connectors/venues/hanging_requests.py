@@ -19,13 +19,17 @@ T = TypeVar("T")
 
 
 class GaveWayError(VenueError):
-    """A request is still under way, and nobody waits for it. Its outcome is unknown, as after a timeout."""
+    """The caller has abandoned a request that is still running. Its outcome is unknown, as after a timeout."""
 
 
 def first_answer(
     send: Callable[[], T], patience_s: float, gives_way: Callable[[], bool], may_repeat: Callable[[], bool]
 ) -> T:
-    """Return what `send` returns. After `patience_s`, send one copy if allowed, and raise as soon as `gives_way`."""
+    """Call `send` in a thread and return its result.
+
+    If it takes longer than `patience_s` and `may_repeat()` is true, call it once more and return the first result.
+    After `patience_s`, raise GaveWayError as soon as `gives_way()` is true.
+    """
 
     def attempt(*, is_copy: bool) -> None:
         with suppress(InvalidStateError):  # the other one was faster

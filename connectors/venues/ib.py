@@ -67,7 +67,10 @@ ADDED_LIQUIDITY = 1
 
 @reads_strictly
 class IbVenue(Venue):
-    """The key of the credentials is the account number, optional for a lone paper account."""
+    """An account at Interactive Brokers.
+
+    `credentials.key` is the account number, which is optional if the login has a single paper account.
+    """
 
     def __init__(
         self,
@@ -174,7 +177,10 @@ class IbVenue(Venue):
                 self._tws.flush()
 
     def find(self, placement: Placement) -> OrderReport | None:
-        """Search open orders, then today's ended orders, then today's executions: the way that an order moves."""
+        """Look up an order among open orders, then today's completed orders, then today's executions; None if absent.
+
+        An order passes through these lists in the same sequence, so one that fills during the search is not missed.
+        """
         listed = next((report for _, report in self._open() if report.id == placement.id), None)
         if listed and listed.status != "rejected":
             return listed

@@ -46,10 +46,10 @@ from quorum.schemas.venue import (
 BRIDGE_URL = "http://127.0.0.1:8228"
 TIMEOUT_S = 15.0
 IN_FLIGHT_S = 200
-"""The terminal waits up to three minutes for the broker's server."""
+"""Seconds for which a sent order may still arrive. The terminal waits up to three minutes for the broker."""
 DAY_S = 86_400
 MAX_TICK_AGE_S = 1200
-"""Less than the smallest error that a wrong time zone causes."""
+"""Maximum age of a usable quote, in seconds. It is below any error that a wrong time zone could cause."""
 
 # The package's constants. Order types alternate between buy and sell.
 DEAL, PENDING, REMOVE = 1, 5, 8
@@ -74,13 +74,16 @@ REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
     **dict.fromkeys((10004, 10018, 10020, 10021, 10024, 10026, 10027), "busy"),
     **dict.fromkeys((10006, *range(10013, 10018), 10022, 10030, *range(10032, 10037), *range(10038, 10047)), "invalid"),
 }
-"""Any other return code, such as 10012 (timeout) or 10031 (no connection), leaves the outcome unknown."""
+"""The return codes that prove that an order was rejected, each with its kind of refusal.
+
+Any other error, such as 10012 (timeout) or 10031 (no connection), leaves the outcome unknown.
+"""
 BRIDGE_REFUSALS: dict[int, Literal["late", "duplicate"]] = {HTTPStatus.GONE: "late", HTTPStatus.LOCKED: "duplicate"}
 
 
 @reads_strictly
 class MetaTraderVenue(Venue):
-    """The key of the credentials is the bridge's token."""
+    """A MetaTrader account, reached through the bridge. `credentials.key` is the bridge's token."""
 
     def __init__(
         self,

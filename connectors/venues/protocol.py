@@ -1,4 +1,8 @@
-"""The port to a trading account. Adapters translate; they keep no orders, repeat no placement and decide nothing."""
+"""The interface to a trading account.
+
+Adapters only translate requests and responses. They store no orders, never place an order again by themselves, and make
+no decisions.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,10 @@ from quorum.schemas.venue import (
 
 MAX_ANSWER_CHARS = 2_000
 PATIENCE_S = 1.0
-"""Time after which a request counts as hanging. A stop's is then given up, to be looked up and repeated."""
+"""Seconds after which a request counts as hanging.
+
+A request to place a stop is then abandoned, so that the stop can be looked up and, if needed, sent again.
+"""
 T = TypeVar("T")
 
 
@@ -48,7 +55,7 @@ class Venue(Protocol):
     """The instruments that it was opened for, as the book describes them."""
 
     def access(self) -> Access:
-        """Check the key and the clock."""
+        """Return the API key's permissions, the skew of the venue's clock, and any problems with the account."""
 
     def markets(self) -> list[Market]:
         """Read the current trading filters of each instrument, leaving out those that the venue does not list."""
@@ -61,10 +68,14 @@ class Venue(Protocol):
         """Return the best bid and ask."""
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
-        """Send one order, or a stop and a target that cancel each other if the market `has_oco`."""
+        """Send one order or, if the market `has_oco`, a stop and a take-profit that cancel each other.
+
+        Return a report for each order, or a `Refusal` if nothing was placed. Raises VenueError if the outcome is
+        unknown.
+        """
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
-        """Ask to cancel an order. It is no error if it has ended; only `find` says how."""
+        """Ask the venue to cancel an order, even one that has already ended. Call `find` to learn the outcome."""
 
     def amend(self, placement: Placement) -> None:
         """Ask for a stop's new quantity and trigger, if the market `amends_stops`. Only `find` shows the outcome."""
@@ -88,10 +99,13 @@ class Venue(Protocol):
         """Return all open orders in an instrument, including stops and other people's."""
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
-        """Return all trades from a time on, reading as many pages as it takes. May raise IncompleteError."""
+        """Return the account's trades in an instrument since `since`, in ns, reading as many pages as needed.
+
+        Raises IncompleteError, which carries the other trades, if a row cannot be understood.
+        """
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        """Return all funding payments from a time on. By default, there are none."""
+        """Return an instrument's funding payments since `since`, in ns. By default, there are none."""
         return []
 
     def holdings(self) -> Holdings:

@@ -19,7 +19,7 @@ from ib_async import Client
 from quorum.schemas.errors import OutageError, VenueError
 
 TIMEOUT_S = 15.0
-"""A snapshot of prices may take 11 s to end."""
+"""Seconds to wait for an answer from TWS. A snapshot of prices may take 11 s."""
 IS_ONLINE = {1100: False, 2110: False, 1101: True, 1102: True}
 """Codes by which TWS reports on its own connection to IB. Without it, TWS answers from memory and queues orders."""
 FAILED = frozenset({100, 320, 321, 322, 354, 10089, 10168, 10197})
@@ -29,7 +29,7 @@ NO_CONTRACT = 200
 NO_REQUEST = -1
 EXECUTION = 11
 UTC_TIME = re.compile(r"^(\d{8})-(\d\d:\d\d:\d\d)$")
-"""The hyphen means UTC, but ib_async would read this machine's local time."""
+"""Matches IB's UTC timestamps, such as `20240315-13:30:00`, which ib_async would misread as local time."""
 
 Messages = dict[str, list[tuple[Any, ...]]]
 """The arguments of each message, by the name of its callback in IB's API."""

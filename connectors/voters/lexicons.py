@@ -27,7 +27,7 @@ CACHED_TEXTS = 8192
 CACHED_QUOTES = 32
 QUOTE_CHARS = 80
 HORIZON_MS = 3_600_000
-"""News is usually priced in within about an hour."""
+"""Horizon of a text voter's vote, in ms: one hour, within which news is usually priced in."""
 _LOADING = threading.Lock()
 """TextBlob reads its words at the first call, and another thread would score with some of them."""
 NO_TEXT = computed(abstention("No text to read, so no opinion."))
@@ -143,5 +143,8 @@ def textblob_score(text: str) -> float:
 
 VADER = LexiconVoter("VADER", vader_score, threshold=0.15, certain=0.8)
 TEXTBLOB = LexiconVoter("TextBlob", textblob_score, threshold=0.10, certain=0.5)
-"""The thresholds differ because the scales do: a clearly toned headline scores 0.5 to 0.9 with VADER, 0.2 to 0.5 here.
+"""The TextBlob voter.
+
+Its thresholds differ from VADER's because the scales do: a clearly positive headline scores 0.5 to 0.9 with VADER, and
+0.2 to 0.5 with TextBlob.
 """

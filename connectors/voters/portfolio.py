@@ -54,7 +54,10 @@ def _may_short(question: Question) -> bool:
 
 
 class PerInstrument(NamedTuple):
-    """Lets a voter on one instrument vote on a portfolio of n. Each weight is its confidence divided by n."""
+    """Turns a single-instrument voter into a portfolio voter by asking it about each instrument.
+
+    The size of each weight is the vote's confidence divided by the number of instruments.
+    """
 
     voter: Voter
 

@@ -19,7 +19,7 @@ class Opinion(Record, frozen=True, kw_only=True):
 
     action: Action
     confidence: float
-    """0 to 1; 0 is an abstention."""
+    """The voter's confidence, from 0 to 1. A confidence of 0 is an abstention."""
     reasoning: str
     key_factors: tuple[str, ...] = ()
     risk_note: str = ""
@@ -48,12 +48,12 @@ class Answer(Record, frozen=True, kw_only=True):
     parameters_sha256: str = ""
     model_version: str = ""
     prompt_tokens: int = 0
-    """Total of all calls made for the answer, like the next two fields."""
+    """Prompt tokens of all calls made for this answer. `reply_tokens` and `cost_usd` are totals too."""
     reply_tokens: int = 0
     cost_usd: Decimal = NOTHING
     session: str = ""
     replayed_ms: int = 0
-    """Latency of the recorded replies that stood in for calls. It is part of the answer's."""
+    """Original latency, in ms, of the recorded replies that replaced real calls. It adds to the answer's latency."""
     was_asked: bool = True
     """False for a failure before any call, which says nothing about the model or its provider."""
 

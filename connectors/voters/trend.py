@@ -12,14 +12,17 @@ from quorum.schemas.events.verdicts import Action, PricePart, VerdictRequested
 MIN_BARS = 50
 """Minimum number of bars. With fewer, the averages are still close to their first price."""
 TREND_ATRS = 0.5
-"""Minimum distance between the EMAs that counts as a trend."""
+"""Minimum distance between the fast and the slow EMA, in ATRs, that counts as a trend."""
 CERTAIN_ATRS = 2.0
-"""Distance at which confidence reaches 1."""
+"""Distance between the fast and the slow EMA, in ATRs, at which the confidence reaches 1."""
 RSI_HIGH, RSI_LOW = 75.0, 25.0
 AGAINST_ATRS = 3.0
 """Size of a move against the trend since the last question that vetoes it."""
 STOP_ATRS, TARGET_ATRS = 8.0, 16.0
-"""One-minute ATRs are small compared with costs, so the stop is wide. The target is twice as far away."""
+"""Distances of the suggested stop and take-profit, in ATRs.
+
+They are wide because one-minute ATRs are small compared with trading costs.
+"""
 HORIZON_MS = 4 * 3_600_000
 
 

@@ -1,7 +1,9 @@
-"""The steps that one voter takes for one question. Each is counted and recorded, and none begins after the end.
+"""Tracks the tool calls and model calls ("steps") that one voter makes for one question.
 
-A program may catch an error and answer anyway. If the budget, a provider or the data failed it, that answer is not its
-opinion, and the question fails.
+Each step is counted and recorded, and none may start after the session ends.
+
+A program may catch an error and answer anyway. If the error came from the budget, a provider or the data, the answer is
+discarded and the question fails.
 """
 
 from __future__ import annotations
@@ -37,7 +39,7 @@ _FINAL = {"budget": HTTPStatus.PAYMENT_REQUIRED, "steps": HTTPStatus.FORBIDDEN}
 
 
 class Replies:
-    """The recorded replies in conversations. One answers only the same request within the same question."""
+    """Recorded model replies for replaying agents. A reply is reused only for the same request and question."""
 
     def __init__(self) -> None:
         self._open: dict[str, tuple[str, ...]] = {}
@@ -57,7 +59,7 @@ class Replies:
 
 
 class Means(NamedTuple):
-    """What a voter has for its steps."""
+    """The settings, models and data sources that a voter may use while it answers a question."""
 
     settings: ModelSettings
     parameters_sha256: str
@@ -78,7 +80,10 @@ class StepError(Exception):
 
 
 class Session:
-    """Thread-safe. Methods that take a step raise StepError."""
+    """One voter's tool calls and model calls for one question.
+
+    It is thread-safe. A call that is refused or fails raises StepError.
+    """
 
     def __init__(self, means: Means, request: VerdictRequested, until: float) -> None:
         """`until` is the monotonic time at which the session ends, in s."""

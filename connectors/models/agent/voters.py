@@ -1,4 +1,4 @@
-"""The two voters that take steps. Both are thread-safe, and keep nothing from one question to the next."""
+"""Voters that call tools or models before answering. They are thread-safe and keep no state between questions."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ FORCING_BIAS = 100.0
 
 
 class Reading(NamedTuple):
-    """What a model makes of a short prompt."""
+    """A trained model's probabilities of BUY, SELL and HOLD for one prompt."""
 
     chances: dict[Action, float]
     is_valid: bool
@@ -93,7 +93,10 @@ class LlamaVoter:
         return Reading(chances_of(top), bool(top) and top[0][0] in VOTES.values(), prompt_tokens)
 
     def forced(self, prompt: str) -> dict[Action, float]:
-        """Return the probabilities of the votes however improbable all are, as they are before training."""
+        """Return the probabilities of BUY, SELL and HOLD when the model is forced to choose among them.
+
+        This also works for an untrained model, which would rarely produce any of the three.
+        """
         bias = [[token, FORCING_BIAS] for token in VOTES.values()]
         token, _ = self._next_token(
             prompt, n_probs=len(VOTES), logit_bias=bias, samplers=["top_k"], top_k=len(VOTES), post_sampling_probs=True

@@ -125,7 +125,7 @@ def text_keys_of(instrument: str) -> tuple[str, ...]:
 
 
 def by_text_key(instruments: Iterable[str]) -> dict[str, dict[str, int]]:
-    """Return the instruments that each key of a text names, with their indices."""
+    """Map each text key, such as `BTC`, to the instruments that it refers to, as {instrument id: index}."""
     named: dict[str, dict[str, int]] = {}
     for k, name in enumerate(instruments):
         for key in text_keys_of(name):

@@ -54,13 +54,16 @@ def is_same_money(one: str, other: str) -> bool:
 
 
 def money_of(currency: str) -> str:
-    """Return the one name of all currencies that count as this one."""
+    """Return a currency's canonical name in upper case: `USD` for dollar stablecoins, and `BTC` for `XBT`."""
     name = currency.upper()
     return "USD" if name in DOLLARS else "BTC" if name == "XBT" else name
 
 
 def pair_of(instrument: str) -> tuple[str, str]:
-    """Return what an instrument's name says is bought and what is paid: EUR and USD for `EURUSD=X`. May be empty."""
+    """Return the base and quote currencies in an instrument's name, such as EUR and USD for `EURUSD=X`.
+
+    A currency that the name does not show is an empty string.
+    """
     quote, base = currency_of(instrument), base_of(instrument).upper()
     if not quote_of(instrument):
         base = (base.removeprefix("C:").removeprefix("X:").rpartition(quote)[0].rstrip("-_.") or "USD") if quote else ""
@@ -82,7 +85,11 @@ class Leg(NamedTuple):
 
 
 def conversion(source: str, target: str, pairs: Mapping[int, tuple[str, str]]) -> tuple[Leg, ...]:
-    """Return the first of `pairs` that converts a currency into another, else the first two that do, else nothing."""
+    """Return the currency pairs through which `source` converts to `target`.
+
+    The result has one leg if `pairs` has a direct rate, two for a cross rate, and none if there is neither. `pairs`
+    maps an instrument's index to its (base, quote), and earlier pairs are preferred.
+    """
     legs: dict[tuple[str, str], Leg] = {}
     for place, (base, quote) in pairs.items():
         legs.setdefault((base, quote), Leg(place, is_inverse=False))

@@ -136,7 +136,7 @@ class Slot(NamedTuple):
 
     @property
     def is_expression(self) -> bool:
-        """Whether it is an indicator or a series, such as `rsi(14)`."""
+        """Whether this placeholder names an indicator or a series, such as `rsi(14)`."""
         return "(" in self.name
 
     def __str__(self) -> str:
@@ -145,14 +145,17 @@ class Slot(NamedTuple):
 
 
 def mask_factors(last_price: float, volumes: Sequence[float]) -> tuple[float, float]:
-    """Return what a mask multiplies the prices and the volumes of some candles by."""
+    """Return the factors (for prices, for volumes) that hide the real level of candles from a model.
+
+    They scale the last price and the mean volume to `MASKED_LEVEL`. Without volume, the second factor is 0.
+    """
     total = fsum(volumes)
     return MASKED_LEVEL / abs(last_price or 1.0), MASKED_LEVEL * len(volumes) / total if total >= MIN_SIZE else 0.0
 
 
 @lru_cache(32)
 def slots_of(text: str) -> tuple[Slot, ...]:
-    """Return the distinct slots of a prompt's question, in order."""
+    """Return the distinct `{{...}}` placeholders in a prompt's question, in order of appearance."""
     return tuple(dict.fromkeys(map(slot_of, SLOT.finditer(parts_of(text)[1] or QUESTION))))
 
 

@@ -98,7 +98,7 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def is_spread(self) -> bool:
-        """Whether it may have any number of partitions, all of which are written to."""
+        """Whether the topic may have any number of partitions, with records spread over all of them."""
         return self.key == "instrument" and (self.is_input or self.name == "sentiment")
 
 

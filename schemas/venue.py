@@ -73,7 +73,7 @@ class Market(Record, frozen=True, kw_only=True):
 
     @property
     def has_unlogged_stops(self) -> bool:
-        """Whether an executor may place stops here while it has no log."""
+        """Whether an executor may place stops in this market while its log is unreachable."""
         return self.has_harmless_stops or self.has_fence
 
     def objection(self, placements: Sequence[Placement]) -> str:
@@ -118,7 +118,7 @@ class Placement(Record, frozen=True, kw_only=True):
 
     @property
     def is_for_auction(self) -> bool:
-        """Whether it trades only at the open or at the close."""
+        """Whether the order trades only in the opening or the closing auction."""
         return self.time_in_force in ("open", "close")
 
     @property

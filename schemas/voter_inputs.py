@@ -25,7 +25,11 @@ _FUNDAMENTALS = frozenset({"fundamentals", "figure"})
 
 
 def input_of(name: str) -> Input | None:
-    """Return the input that a slot, a tool, a part's tag or a field of `PricePart` needs; None if it needs none."""
+    """Return the category of data (`chart`, `fundamentals` or `news`) that a voter needs in order to see `name`.
+
+    `name` is a prompt placeholder, a tool, a prompt part's tag or a field of `PricePart`. None means that every voter
+    may see it.
+    """
     if "(" in name:
         return "fundamentals" if re.search(r"\bseries *\(", name) else "chart"
     if name in _FOR_ALL:
@@ -34,7 +38,7 @@ def input_of(name: str) -> Input | None:
 
 
 def is_given(name: str, inputs: Collection[Input]) -> bool:
-    """Return whether a voter with these inputs may see something; see `input_of`."""
+    """Return whether a voter with these `inputs` may see the placeholder, tool or field `name`."""
     return input_of(name) in (None, *inputs)
 
 

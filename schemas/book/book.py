@@ -138,7 +138,9 @@ class TextSettings(Section, frozen=True, kw_only=True):
 
     @property
     def review_wait_min(self) -> int:
-        """How long a flagged text waits for a person."""
+        """Minutes for which a flagged text waits for a person's review: `review_min`, or `window_min` if that
+        is unset.
+        """
         return self.window_min if self.review_min is None else self.review_min
 
 
@@ -301,7 +303,7 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
     booked."""
 
     def at(self, instrument: str) -> Fees:
-        """Return the costs of an instrument."""
+        """Return an instrument's trading costs: its own entry in `fees`, or else its venue's, or else the defaults."""
         return self.fees.get(instrument) or self.fees.get(venue_of(instrument)) or self
 
 
@@ -402,7 +404,10 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def waits_for_votes(self) -> bool:
-        """Whether entries wait for the vote on their bar, because that takes at most a tenth of a bar."""
+        """Whether an entry waits for the vote on its own bar.
+
+        It does if the voters' deadline is at most a tenth of the bar length, unless they vote on portfolio weights.
+        """
         is_quick = 10 * self.analysts.deadline_s <= self.features.bar_s
         return bool(self.analysts.models) and is_quick and not self.votes_on_weights
 
@@ -441,18 +446,27 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def spares_questions(self) -> bool:
-        """Whether no model is asked about an entry that has too few similar trades. A veto is always asked for."""
+        """Whether the book skips asking the models about an entry that has too few similar past trades.
+
+        This never applies in advisory mode, where the models can only veto, or to votes on portfolio weights.
+        """
         needs_vote = self.strategy.mode != "advisory" and not self.votes_on_weights
         return bool(self.rag and self.rag.holds_unfamiliar) and needs_vote
 
     @property
     def questions_follow_rule(self) -> bool:
-        """Whether questions show the side of a strategy file, which a stop or a refusal can change."""
+        """Whether questions show the current side (long, short or flat) of a strategy file.
+
+        That side depends on trading, because a stop or a rejected entry can change it.
+        """
         return self.shows("rule") and self.strategy.code is not None
 
     @property
     def slots(self) -> tuple[Slot, ...]:
-        """The slots that questions have parts for. Without a prompt of its own, none if only built-in voters vote."""
+        """The prompt placeholders, such as `{{candles}}`, for which this book's questions carry data.
+
+        Empty if the book has no prompt of its own and asks only built-in voters.
+        """
         prompt = self.analysts.prompt
         if not any(prompt or name not in self.models or self.models[name].is_outside for name in self.asked):
             return ()
@@ -468,13 +482,14 @@ class Book(Section, frozen=True, kw_only=True):
         return bool(self.documents and self.documents.passages) and self.shows("documents")
 
     def shows(self, name: str) -> bool:
-        """Return whether questions have a slot of this name."""
+        """Return whether the book's questions carry data for the prompt placeholder `name`, such as `account`."""
         return any(slot.name == name for slot in self.slots)
 
     def equal_share_pct(self, now: int) -> float:
-        """Return 100 divided by the number of symbols that the book may enter at a time, in ns.
+        """Return the equal weight per symbol, in percent, among the symbols that may be entered at `now`, in ns.
 
-        A routed symbol counts once, and so does a chain of futures. A universe counts only its present members.
+        Four symbols give 25. A symbol that is routed across venues counts once, as does a chain of futures. Only the
+        universe's current members count.
         """
         leads = {
             listings[0]
@@ -488,7 +503,10 @@ class Book(Section, frozen=True, kw_only=True):
         return ENTRY_S * [venue_of(each.id) for each in self.instruments if each.traded].count(venue)
 
     def is_current(self, future: Instrument, now: int) -> bool:
-        """Return whether a future may be entered at `now`: after those that roll into it, and before it is closed."""
+        """Return whether a future is the contract to trade at `now`, in ns.
+
+        That period starts when the book leaves the contracts that roll into it, and ends at its own `closes_at`.
+        """
         return (
             all(each.closes_at <= now for each in self.instruments if each.roll_to == future.id)
             and now < future.closes_at
@@ -501,7 +519,11 @@ class Book(Section, frozen=True, kw_only=True):
         return tuple(dict.fromkeys(filter(None, names)))
 
     def hearers(self, speakers: Sequence[str]) -> tuple[str, ...]:
-        """Return those of some voters that can read reasons, and may hear those of another in a second round."""
+        """Return the voters among `speakers` that can take part in a second round of voting.
+
+        Such a voter reads the prompt and may see at least one other voter's reasoning. A voter without access to texts
+        may see only the reasoning of other such voters.
+        """
         voters = {name: self.models[name] for name in speakers}
         without_texts = [name for name, each in voters.items() if not each.reads_texts]
         heard = {name: speakers if each.reads_texts else without_texts for name, each in voters.items()}
@@ -519,7 +541,10 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def listings(self) -> tuple[tuple[int, ...], ...]:
-        """For each instrument, the indices of those that routing treats as one with it, its own included."""
+        """For each instrument, the indices of all listings of its symbol among which orders are routed.
+
+        Each tuple includes the instrument's own index, and nothing else if routing is off.
+        """
         symbols = [each.id.partition("@")[0] if self.execution.route else each.id for each in self.instruments]
         found: dict[str, tuple[int, ...]] = {}
         for k, symbol in enumerate(symbols):

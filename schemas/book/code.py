@@ -37,17 +37,17 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
 
     @property
     def has_portfolio(self) -> bool:
-        """Whether it marks a function that returns weights. That is known without running it."""
+        """Whether the file's strategy returns portfolio weights, judged from its source without running it."""
         return _MARKS_WEIGHTS.search(self.source) is not None
 
     @property
     def sees_symbols(self) -> bool:
-        """Whether its portfolio reads instruments by symbol. It may then not return weights by their places."""
+        """Whether the file's portfolio reads instruments by symbol. If so, it may not return weights by index."""
         return re.search(r"\bacross\(|\.(symbols|held|last)\b", self.source) is not None
 
     @property
     def reads_places(self) -> bool:
-        """Whether its rule may tell instruments apart by their places in the book."""
+        """Whether the file's rule may refer to instruments by their index in the book, so that their order matters."""
         return re.search(r"(?<!entry)\.instrument\b|(?<!def )\bother\(", self.source) is not None
 
     @classmethod

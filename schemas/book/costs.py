@@ -43,7 +43,7 @@ class Fees(Section, frozen=True, kw_only=True):
 
     @property
     def has_swaps(self) -> bool:
-        """Whether swaps finance a position, in place of interest on the cash that it takes."""
+        """Whether positions pay overnight swap rates instead of interest on the cash that they use."""
         return bool(self.swap_long_pct or self.swap_short_pct)
 
     def per_unit(self, instrument: Instrument) -> Decimal:
@@ -51,7 +51,11 @@ class Fees(Section, frozen=True, kw_only=True):
         return self.fee_per_share if instrument.kind == "spot" else self.fee_per_contract
 
     def in_bps(self, instrument: Instrument, price: float, side: int, *, rests: bool = False) -> float:
-        """Return all that a buy (1) or a sale (-1) at a price is expected to pay, except for `min_fee`."""
+        """Return the expected cost of a buy (`side` 1) or a sale (-1) at `price`, in basis points of its notional.
+
+        It includes fees, tax and half the spread, but not `min_fee`. An order that `rests` in the order book pays the
+        maker fee and no spread.
+        """
         bps = self.maker_bps if rests else self.taker_bps + self.spread_bps / 2
         if (per_unit := self.per_unit(instrument)) and price:
             bps += 10_000 * float(per_unit) / abs(price * float(instrument.multiplier))

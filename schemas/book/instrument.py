@@ -109,12 +109,14 @@ class Instrument(Section, frozen=True, kw_only=True):
 
     @property
     def has_volume(self) -> bool:
-        """Whether its data's volumes and sizes say how much could be traded."""
+        """Whether the volumes in this instrument's data are real amounts, in units or notional, that could be
+        traded.
+        """
         return self.volume in ("units", "notional")
 
     @property
     def kept_flat(self) -> str:
-        """Why these settings allow no position; empty if they do."""
+        """The reason why the book may hold no position in this instrument; empty if it may hold one."""
         return "the instrument is closing" if self.closing else "" if self.traded else "the instrument is not traded"
 
     @property
@@ -128,7 +130,7 @@ class Instrument(Section, frozen=True, kw_only=True):
         return self.expires_at - self.close_before_expiry_min * NS_PER_MIN if self.expiry else 0
 
     def at(self, now: int) -> Instrument:
-        """Return the instrument with the tick size of a time, in ns."""
+        """Return the instrument with the tick size that applied at `now`, in ns."""
         for date in sorted(self.tick_size_before) if self.tick_size_before else ():
             if now < day_of(date) * NS_PER_DAY:
                 return replace(self, tick_size=self.tick_size_before[date])
@@ -136,11 +138,13 @@ class Instrument(Section, frozen=True, kw_only=True):
 
     @property
     def member_times(self) -> tuple[int, ...]:
-        """When it joins and leaves the universe, in turn, in s."""
+        """The Unix times, in seconds, at which the instrument joins and leaves the universe: (join, leave,
+        join, ...).
+        """
         return times_of(self.member) or (0, ERA_S - 1)
 
     def is_member(self, now: int) -> bool:
-        """Return whether it is in the universe at a time, in ns."""
+        """Return whether the instrument belongs to the book's universe at `now`, in ns."""
         return bisect_right(self.member_times, now // NS_PER_S) % 2 == 1
 
     def is_among(self, names: Container[str]) -> bool:

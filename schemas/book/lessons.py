@@ -48,7 +48,7 @@ class RagSettings(Section, frozen=True, kw_only=True):
 
     @property
     def holds_unfamiliar(self) -> bool:
-        """Whether an entry can be held back for want of similar trades."""
+        """Whether an entry can be blocked because there are too few similar past trades to judge it by."""
         return self.first_trades is not None and self.min_weighted_win_rate > 0
 
 
@@ -87,7 +87,10 @@ class LessonSettings(Section, frozen=True, kw_only=True):
 
     @property
     def fewest_trades(self) -> int:
-        """Number of trades whose last third can have `min_trades` both inside and outside a lesson."""
+        """The minimum number of closed trades from which a lesson can be learned.
+
+        The last third of them must have room for `min_trades` trades that match the lesson, and as many that do not.
+        """
         return 6 * self.min_trades
 
 

@@ -13,7 +13,10 @@ _ALTERNATIVES = {"order_pct": "order_quantity", "flash_move_pct": "max_move_pct"
 
 
 def suggested_limits(instruments: int, flash_move_pct: float, *, has_portfolio: bool) -> dict[str, dict[str, float]]:
-    """Return each required setting with a value to start from, by section. A portfolio's weights are its size."""
+    """Return suggested values for the required risk and breaker limits, by section and setting.
+
+    A portfolio gets no `order_pct`, because its weights determine the size of its orders.
+    """
     sizes = {"order_pct": 20.0, "max_position_pct": 25.0, "max_exposure_pct": 50.0}
     if has_portfolio:
         sizes = {"max_position_pct": 100.0, "max_exposure_pct": 100.0}

@@ -79,7 +79,7 @@ R = TypeVar("R")
 
 
 def rows_of(section: type[Section], kind: type[R]) -> dict[str, R]:
-    """Return the rows of a table that is written into a section as `Annotated[type, row]`, by setting."""
+    """Return the metadata of type `kind` that a section's fields carry in `Annotated[...]`, by the field's name."""
     hints = get_type_hints(section, include_extras=True).items()
     return {name: row for name, hint in hints for row in getattr(hint, "__metadata__", ()) if isinstance(row, kind)}
 

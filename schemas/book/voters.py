@@ -149,7 +149,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
     @property
     def reads_texts(self) -> bool:
-        """Whether an outside text can change its answer."""
+        """Whether news or tweets can influence this voter's answer."""
         return "news" in self.inputs and self.kind not in ("trend", "coin")
 
     @property
@@ -159,17 +159,19 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
     @property
     def most_steps(self) -> int:
-        """`max_steps`, or its default."""
+        """Maximum number of tool and model calls per question: `max_steps`, or the default for this kind of voter."""
         return self.max_steps or (HOSTED_STEPS if self.is_hosted else AGENT_STEPS)
 
     @property
     def first_reply_tokens(self) -> int:
-        """Limit of the first reply."""
+        """Token limit of the model's first reply: `max_reply_tokens`, or the default."""
         return self.max_reply_tokens or FIRST_REPLY_TOKENS
 
     @property
     def most_reply_tokens(self) -> int:
-        """Highest limit that any reply gets."""
+        """Highest token limit of any reply: `max_reply_tokens`, or else the ceiling up to which the default
+        may grow.
+        """
         return self.max_reply_tokens or MOST_REPLY_TOKENS
 
     @property

@@ -156,7 +156,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
 
     @property
     def auction_at(self) -> int:
-        """When its `auction` takes place, if it has one."""
+        """Time of the order's opening or closing auction, in ns. It is meaningful only if `auction` is set."""
         return self.place_from + (LAST_CALL_NS if self.auction == "close" else 0)
 
     @property
@@ -166,12 +166,12 @@ class OrderRequested(Event, frozen=True, kw_only=True):
 
     @property
     def is_stop_entry(self) -> bool:
-        """Whether it opens or adds to a position once the price reaches its trigger."""
+        """Whether this is a stop order that opens or adds to a position when the price reaches its trigger."""
         return self.order_type == "stop" and self.role == "entry" and not self.reduce_only
 
     @property
     def counts_from_fill(self) -> bool:
-        """Whether its trigger depends on the price of its entry's first fill."""
+        """Whether this order's trigger price is set relative to the first fill of the entry that it protects."""
         return self.trigger_distance is not None or self.trigger_pct is not None
 
     def contradiction(self) -> tuple[str, str] | None:

@@ -18,13 +18,17 @@ BAD_DEPTH = "is not bid, ask, bid size and ask size of each further level, with 
 
 
 def depth_of(bids: Sequence[Sequence[float]], asks: Sequence[Sequence[float]]) -> tuple[float, ...]:
-    """Return `QuoteTicked.depth` for the price and size of all levels of each side, best first."""
+    """Flatten an order book into `QuoteTicked.depth`.
+
+    `bids` and `asks` are (price, size) pairs, best first. The result has bid, ask, bid size and ask size for each level
+    after the best, with zeros where one side has no such level.
+    """
     levels = zip_longest(bids[1:], asks[1:], fillvalue=(0.0, 0.0))
     return tuple([float(each) for bid, ask in levels for each in (bid[0], ask[0], bid[1], ask[1])])
 
 
 def sides_of(numbers: Sequence[float]) -> tuple[dict[float, float], dict[float, float]]:
-    """Return the bids and the asks, as sizes by price, of a quote's four numbers followed by its depth."""
+    """Return (bids, asks), each as {price: size}, from a flat list of bid, ask, bid size and ask size per level."""
     bids, asks = (dict(zip(numbers[side::4], numbers[side + 2 :: 4], strict=True)) for side in (0, 1))
     bids.pop(0.0, None)
     asks.pop(0.0, None)
@@ -58,7 +62,7 @@ class TradeTicked(Event, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "side", "unknown")
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a coin or a currency below zero, as quotes and bars do."""
+        """Return the field and the reason if a coin or a currency has a negative price; otherwise None."""
         return _below_zero(self, "price", self.price)
 
 
@@ -130,7 +134,7 @@ class FundingSettled(Event, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """The series as which a strategy reads the rates."""
+        """The name of the series under which a strategy reads funding rates."""
         return FUNDING
 
 

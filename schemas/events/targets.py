@@ -31,7 +31,7 @@ class Levels(Record, frozen=True, kw_only=True):
     """Distance at which the stop follows the price, in percent."""
 
     def over(self, earlier: Levels | None) -> Levels:
-        """Return these levels, with the earlier ones where they leave one out."""
+        """Return these exit levels, taking any unset stop, take-profit or trailing stop from `earlier`."""
         if earlier is None:
             return self
         stop = earlier if self.stop is None and self.stop_pct is None else self
@@ -68,7 +68,7 @@ class Leg(Record, frozen=True, kw_only=True):
 
     @property
     def waits(self) -> bool:
-        """Whether it waits for a price or for an auction."""
+        """Whether execution waits for a limit price, a trigger price or an auction."""
         return bool(self.limit or self.trigger or self.at)
 
 

@@ -203,7 +203,7 @@ class Brief(Record, frozen=True, kw_only=True):
     """Hash of the tailored prompt."""
 
     def applied_to(self, prompt: Iterable[PromptPart]) -> tuple[PromptPart, ...]:
-        """Return a prompt with the role, and without anything that the inputs do not cover."""
+        """Return a prompt with this voter's role added, and without the data that its `inputs` do not allow."""
         return tuple([shown for part in prompt for shown in self._shown(part)])
 
     def _shown(self, part: PromptPart) -> Iterator[PromptPart]:
@@ -244,7 +244,7 @@ class Question(Event, frozen=True, kw_only=True):
 
     @property
     def is_second_round(self) -> bool:
-        """Whether it shows the answers of a first round."""
+        """Whether this question belongs to a second round of voting, which shows the first round's answers."""
         return self.id.startswith(SECOND_ROUND)
 
     def contradiction(self) -> tuple[str, str] | None:

@@ -79,7 +79,7 @@ class CcxtVenue(Venue):
     """The ccxt market types, such as `swap`, in which an entry order can carry its stop."""
     IN_FLIGHT_S: ClassVar[int] = IN_FLIGHT_S
     LOOKUP_S: ClassVar[int] = 0
-    """Both as in `Market`."""
+    """Seconds between lookups of a resting entry that the rate limit allows; 0 if it leaves no room for them."""
     PAGING: ClassVar[tuple[int, int] | None] = None
     """The most rows and the longest span in ms that one request may ask for, if ccxt does not know them."""
     BURST_S: ClassVar[float] = 0.0

@@ -159,7 +159,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
 
     @property
     def most_steps(self) -> int:
-        """Maximum number of tool and model calls per question: `max_steps`, or the default for this kind of voter."""
+        """Limit per question on tool calls and, separately, on model calls: `max_steps`, or its default."""
         return self.max_steps or (HOSTED_STEPS if self.is_hosted else AGENT_STEPS)
 
     @property

@@ -190,7 +190,7 @@ def test_lists_rejections_breakers_texts_and_models(page: Page) -> None:
 
 def test_metrics_show_their_formulas(page: Page) -> None:
     (text,) = (each["meaning"] for each in chart(page)["figures"]["performance"] if each["label"] == "Sharpe ratio")
-    assert "mean(x) / sd(x) · √P; x the daily returns less" in text
+    assert "mean(x) / sd(x) · √P, where x is the daily return minus the cash rate" in text
     assert "No value when there are fewer than 5 daily returns or no variance, or trading stopped early." in text
 
 

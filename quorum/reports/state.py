@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from decimal import Decimal
 from typing import Literal
 
 import msgspec
 
+from quorum.schemas.book.account import Account
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.decisions import (
     BreakerTripped,
@@ -20,6 +22,7 @@ from quorum.schemas.events.decisions import (
     TradeRejected,
 )
 from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.operations import BookValue
 
 Status = Literal["running", "halted", "paused", "closing", "killed", "stopped", "retired"]
 PriceState = Literal["no prices", "stale prices", "market closed"]
@@ -139,3 +142,27 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     questions: list[OpenQuestion]
     confirmations: list[ConfirmationRequested]
     flagged: list[NewsFlagged]
+
+
+class AccountKind(msgspec.Struct):
+    """The settings of an account that say what kind of money it trades, whichever version wrote them."""
+
+    kind: str = ""
+    testnet: bool = False
+
+
+def kind_of_money(accounts: Iterable[Account | AccountKind]) -> Money:
+    """Return the riskiest kind of money among the accounts: `real`, then `unknown`, then `play` (a testnet).
+
+    Without accounts, return `paper`. A user's own executor is `unknown`, because Quorum cannot see where it trades.
+    """
+    found = {"unknown" if each.kind == "own" else "play" if each.testnet else "real" for each in accounts}
+    ranked: tuple[Money, ...] = "real", "unknown", "play"
+    return next((each for each in ranked if each in found), "paper")
+
+
+def price_state(value: BookValue | None) -> State:
+    """Return a book's state judged by its prices alone: running, market closed, stale prices or no prices."""
+    if value and value.stale:
+        return "stale prices" if value.priced_at else "no prices"
+    return "market closed" if value and value.opens_at else "running"

@@ -10,13 +10,12 @@ from collections.abc import Iterator, Mapping
 
 from quorum.agents.desk import Desk
 from quorum.agents.state.trading import Constraint
-from quorum.reports.state import State
+from quorum.reports.state import State, kind_of_money, price_state
 from quorum.schemas.base import venue_of
 from quorum.schemas.events.decisions import HALTING
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.monitoring.metrics import Standing
-from quorum.streams.ops.book_view import money_of, price_state
 
 
 def standing_of(host: BookHost, progress: JournalProcessed | None) -> Standing | None:
@@ -33,7 +32,7 @@ def standing_of(host: BookHost, progress: JournalProcessed | None) -> Standing |
         return None
     if desk is None:
         return Standing(state, "unknown", {})
-    return Standing(state, money_of(desk.book.accounts.values()), dict(_widest_stops(desk)))
+    return Standing(state, kind_of_money(desk.book.accounts.values()), dict(_widest_stops(desk)))
 
 
 def _state(desk: Desk, progress: JournalProcessed) -> State:

@@ -10,9 +10,8 @@ import msgspec
 
 from quorum.agents.common.money import add, subtract, total
 from quorum.reports.projection import Mark, Projection
-from quorum.reports.state import Money, State, Status
+from quorum.reports.state import AccountKind, Money, State, Status, kind_of_money, price_state
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
-from quorum.schemas.book.account import Account
 from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.accounting import PositionChanged
@@ -33,32 +32,10 @@ SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
 
 
-def money_of(accounts: Iterable[Account | _Account]) -> Money:
-    """Return the riskiest kind of money among the accounts: `real`, then `unknown`, then `play` (a testnet).
-
-    Without accounts, return `paper`. A user's own executor is `unknown`, because Quorum cannot see where it trades.
-    """
-    found = {"unknown" if each.kind == "own" else "play" if each.testnet else "real" for each in accounts}
-    ranked: tuple[Money, ...] = "real", "unknown", "play"
-    return next((each for each in ranked if each in found), "paper")
-
-
-def price_state(value: BookValue | None) -> State:
-    """Return a book's state judged by its prices alone: running, market closed, stale prices or no prices."""
-    if value and value.stale:
-        return "stale prices" if value.priced_at else "no prices"
-    return "market closed" if value and value.opens_at else "running"
-
-
 class _Instrument(msgspec.Struct):
     id: str
     tick_size: Decimal | None = None
     lot_size: Decimal = Decimal(0)
-
-
-class _Account(msgspec.Struct):
-    kind: str = ""
-    testnet: bool = False
 
 
 class _Venue(msgspec.Struct):
@@ -71,7 +48,7 @@ class _Settings(msgspec.Struct):
     mark_every_min: MarkMinutes = 60
     venue: _Venue = msgspec.field(default_factory=_Venue)
     instruments: list[_Instrument] = []
-    accounts: dict[str, _Account] = {}
+    accounts: dict[str, AccountKind] = {}
 
 
 class BookView(msgspec.Struct, kw_only=True):
@@ -166,7 +143,7 @@ class BookView(msgspec.Struct, kw_only=True):
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
-            self.money, self.currency = money_of(settings.accounts.values()), settings.currency
+            self.money, self.currency = kind_of_money(settings.accounts.values()), settings.currency
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.lot_sizes = {each.id: each.lot_size for each in settings.instruments}

@@ -25,6 +25,7 @@ from quorum.schemas.events.targets import EntryChecked, HaltRequested, Leg, Targ
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL, FileLog
 from quorum.storage.rundir import BOOK, EARLIER_CORE, RunDir
+from quorum.streams.desk.bookhost import BookHost
 from tests.agents.builders import at, bar
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, summary_of, write_book
@@ -75,6 +76,8 @@ def write_session(run: Path, book: Book, journal: Iterable[Event]) -> None:
     log, running = FileLog(run), RunningBook(book.name)
     for entry in journal:
         log.journal(entry)
+        if entry.seq == 1:
+            log.derived(BookHost(book.name).software_event(entry.observed_at))
         for event in running.process(entry):
             log.derived(event)
     log.close()

@@ -281,10 +281,9 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
 
     `lost` names those that were recovered. Sends nothing. Raises BookError if one of them cannot be applied.
     """
-    from quorum.reports.state import MONEY_WORDS
+    from quorum.reports.state import MONEY_WORDS, kind_of_money
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.hosting.book_conflicts import check_admissible
-    from quorum.streams.ops.book_view import money_of
     from quorum.streams.ops.change_preview import effects
 
     check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())
@@ -299,7 +298,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], l
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
-            held = MONEY_WORDS[money_of([account])]
+            held = MONEY_WORDS[kind_of_money([account])]
             say(f"  {held} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
         if lines:
             changed.append(book)

@@ -149,7 +149,7 @@ class Producer:
     def _fail(self, records: list[_Record], code: int) -> None:
         if records and self._id and self._failure is None:
             self._failure = KafkaError(code, txn_requires_abort=True)
-        self._report([(record.report, KafkaError(code), Message()) for record in records])
+        self._report([(record.report, KafkaError(code), Message(error=KafkaError(code))) for record in records])
 
     def _report(self, reports: list[tuple[Report | None, KafkaError | None, Message]]) -> None:
         self._reports += reports

@@ -96,6 +96,7 @@ nav:
           - runbook/broken-invariant.md
           - runbook/changed-shares.md
           - runbook/blocked-partition.md
+          - runbook/deleted-inputs.md
           - runbook/loss.md
           - runbook/open-breaker.md
           - runbook/waiting-trade.md

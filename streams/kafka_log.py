@@ -20,6 +20,7 @@ from quorum.streams.desk.snapshots import restore
 from quorum.streams.event_log import E, EventLog
 from quorum.streams.executor.topics import history
 from quorum.streams.kafka.admin import deployment
+from quorum.streams.kafka.blocked_partitions import why_commands_wait
 from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.publisher import Publisher
@@ -101,7 +102,7 @@ class KafkaLog(EventLog):
                 for message in reader.gather(POLL_S, 1_000):
                     if found := (_in_journal if reader.topic_of(message) == JOURNAL else _refusal)(message, command.id):
                         return found
-        return Outcome()
+        return Outcome(blocked=why_commands_wait(self.kafka))
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for place in self._reachable(_places(self.kafka, topic, book)):

@@ -83,7 +83,7 @@ class Inputs:
 
         A topic without any offset begins at `start`. Commands begin at the first record, and so does a partition that
         was added since. The caller has to save `position`. Choosing it again after a restart would skip the records in
-        between, because the end of the topic has moved.
+        between, because the end of the topic has moved. It lies beyond `offsets` where records have been deleted.
         """
         self._kafka, self._clock = kafka, clock
         self.places = current_places(kafka, (topic.name for topic in topics))
@@ -100,14 +100,11 @@ class Inputs:
             (low, high), at = bounds[topic, n], saved.get((topic, n))
             if at is None:
                 at = high if start == "latest" and topic != CONTROL and not offsets.get(topic) else low
-            elif not low <= at <= high:
-                # An offset beyond the end means a new topic. Old prices are useless, but no fill may be missed.
-                begin = high if at > high and topic in PUBLIC else low
-                log.warning(
-                    "input records were deleted before they were read",
-                    extra={"topic": topic, "partition": n, "from": at, "to": begin},
-                )
-                at = begin
+            elif at > high:
+                # The topic is new or restored. Old prices are useless, but no fill may be missed.
+                log.info("an input ends before its saved offset", extra={"topic": topic, "partition": n, "saved": at})
+                at = high if topic in PUBLIC else low
+            at = max(at, low)
             name = kafka.name(topic)
             self._sources[name, n] = _Source(TopicPartition(name, n, at), topic, at, high, at)
         settings: dict[str, Any] = {"reconnect_backoff_max_ms": 1_000, "queued_max_messages_kbytes": 16_384}

@@ -22,10 +22,10 @@ from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.parse import check_book
 from quorum.schemas.book.required_limits import unstated_limits
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.codec import UNREADABLE, decode, plain_json
+from quorum.schemas.codec import UNREADABLE, decode, encode, plain_json
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved, Command
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import ExecutorRecord, OrderAnswer, OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.targets import HOST_PREFIX
@@ -208,7 +208,7 @@ class Intake:
             event = self._decode(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow
             name = identity_of(record.topic, event.book or event.key, event.id)
             if name in self._accepted or name in self._recalled:
-                raise self._duplicate(name, record, event)
+                raise self._duplicate(name, event)
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
             if books and type(event) in self._ticked_at:
                 self._keep_in_order(event, record.timestamp_ms * NS_PER_MS)
@@ -218,7 +218,7 @@ class Intake:
                 self._admit_targets(event, record.topic, books[0], min(record.timestamp_ms * NS_PER_MS, now))
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
-        self._note(name, hash(record.value))
+        self._note(name, _content_of(event))
         if event.observed_at < event.occurred_at and type(event) is BarClosed:  # its sender's clock is behind
             event = msgspec.structs.replace(event, observed_at=event.occurred_at)
         if event.observed_at > (limit := now + MAX_CLOCK_SKEW_NS):
@@ -279,9 +279,9 @@ class Intake:
             if found := self._bursts.get((TARGETS, book)):
                 self._bursts[TARGETS, book] = found[0], found[1] - 1
 
-    def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
+    def _duplicate(self, name: str, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
-        is_same = self._accepted.get(name, 0) in (0, hash(record.value))
+        is_same = self._accepted.get(name, 0) in (0, _content_of(event))
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
         return _refused(event, "id", reason)
 
@@ -302,6 +302,14 @@ class Intake:
         if record.topic == PAPER_FILLS and name not in self._on_paper:
             raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
         return name
+
+
+def _content_of(event: Event) -> int:
+    """Return a hash of what a repeat must share with an event. A sender that learns of it again has new times."""
+    if not isinstance(event, ExecutorRecord):
+        return hash(encode(msgspec.structs.replace(event, observed_at=0)))
+    occurred_at = 0 if isinstance(event, OrderAnswer) else event.occurred_at
+    return hash(encode(msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=0, signature="")))
 
 
 def _refused(event: Event, field: str, reason: str) -> RefusedError:

@@ -21,12 +21,13 @@ from typing import Literal
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.control import BookMoved
+from quorum.schemas.events.control import BookMoved, BookResumed
 from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TARGET_TOPICS, TARGETS, TOPICS
 from quorum.streams.journal.clock import JournalClock
+from quorum.streams.journal.deletions import HALTING, deletion_alert, deletion_halt, may_affect
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.journal.landmarks import is_from_executor, loss_alert
@@ -37,6 +38,7 @@ from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import Place
 from quorum.streams.monitoring.metrics import SequencerMeter
 from quorum.streams.raw_records import Record
 from quorum.streams.supervision import Part, Turns
@@ -159,6 +161,8 @@ class Sequencer(Part):
         """Whether a book has just moved here. Its inputs may come again, so the journal is reread for their ids."""
         self._letters: list[RecordRefused] = []
         self._alerts: list[AlertRaised] = []
+        self._deletions: dict[str, tuple[str, int]] = {}
+        """By book, the topic whose deleted records have last halted it, and when, in ns."""
         self._next_tick = self._current_at = 0
         self._pace, self._readers = pace or Pace(), readers or Readers()
         self._gather_until_s = 0.0
@@ -235,8 +239,8 @@ class Sequencer(Part):
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_answers()
-        topics = INPUTS if needed else COMMANDS
-        inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady)
+        topics, passed = INPUTS if needed else COMMANDS, self._journal.passed
+        inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady, passed)
         try:
             self._current_at = self._clock()
             inputs.begin(self._start)
@@ -298,6 +302,9 @@ class Sequencer(Part):
         latest = NEVER if self._clock.is_ahead else self._latest()
         entries: list[Event] = []
         before = dict(self._journal.seqs)
+        if inputs.deleted:
+            self._report_deleted(inputs.deleted, now, entries)
+            inputs.deleted.clear()
         for record in records:
             self._process(record, now, latest, entries)
         busy_books = len(self._journal.seqs.items() - before.items())
@@ -311,10 +318,28 @@ class Sequencer(Part):
                 self._journal.end_moment(book, entries)
         self._meter.processed(record.topic for record in records)
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
-        if entries or self._letters or began_s > self._written_s + SAVE_S:
+        if entries or self._letters or self._alerts or began_s > self._written_s + SAVE_S:
             self._write(entries)
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
+
+    def _report_deleted(self, places: Sequence[Place], now: int, entries: list[Event]) -> None:
+        """Alert and halt the books that have begun. A halt is committed with the offsets that skip the loss."""
+        journal = self._journal
+        for book in journal.seqs:
+            for topic in sorted({topic for topic, n in places if may_affect(self._books.get(book), topic, n)}):
+                self._alerts.append(deletion_alert(topic, book, now))
+                if topic in HALTING:
+                    self._deletions[book] = topic, self._steady()
+                    halt = deletion_halt(topic, book, journal.seqs[book], journal.last.get(book, now))
+                    journal.append(halt, book, now, entries)
+
+    def _keep_halted(self, resume: BookResumed, book: str, entries: list[Event]) -> None:
+        """Halt a book again if its operator has resumed it before a deletion was reported."""
+        topic, reported_at = self._deletions.get(book, ("", 0))
+        if resume.observed_at < reported_at:
+            journal = self._journal
+            entries.append(journal.entry(deletion_halt(topic, book, journal.seqs[book], journal.last[book]), book))
 
     def _is_current(self, inputs: Subscription, now: int) -> bool:
         """Return whether no records from before `now` are left on the inputs.
@@ -364,6 +389,8 @@ class Sequencer(Part):
             self._journal.append(event, books[0], now, entries)
             self._has_newcomer |= type(event) is BookMoved
             self._note_landmark(record, event, books[0])
+            if type(event) is BookResumed:
+                self._keep_halted(event, books[0], entries)
             if record.topic == CONTROL and record.partition:
                 entries.append(self._journal.entry(_halt_after(event, books[0], record.partition), books[0]))
 

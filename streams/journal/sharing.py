@@ -24,6 +24,7 @@ from quorum.schemas.topics import Topic
 from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
 from quorum.streams.journal.intake import Head
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import Place
 from quorum.streams.raw_records import Record
 
 MAX_KEPT_BYTES = 64_000_000
@@ -119,10 +120,17 @@ class Subscription:
         offsets: dict[str, dict[str, int]],
         is_relevant: Callable[[str, Head], bool],
         clock: Callable[[], int],
+        passed: dict[str, dict[str, int]],
     ) -> None:
-        """Prepare to read; `begin` connects. `is_relevant` returns whether to keep a record, given topic and head."""
+        """Prepare to read; `begin` connects. `is_relevant` returns whether to keep a record, given topic and head.
+
+        `passed` is kept at how far reading has come, where that is beyond `offsets`. Save the two together.
+        """
         self._kafka, self._readers, self._topics = kafka, readers, topics
         self._offsets, self._is_relevant, self._clock = offsets, is_relevant, clock
+        self._passed = passed
+        self.deleted: list[Place] = []
+        """Partitions that have lost unread records. The caller reports and clears them before it saves `offsets`."""
         self._position: Position = ()
         self._checkpoint: Position = ()
         self.is_behind = False
@@ -133,9 +141,20 @@ class Subscription:
         reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start, self._clock))
         self.close()
         reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
+        self._find_deleted(reader.start)
         self._advance(reader.start, reader.start)
         with self._readers.lock:
             self._readers.open.append(reader)
+
+    def _find_deleted(self, start: Position) -> None:
+        """Note where a new reader starts after what was read. A topic that was never read has lost nothing."""
+        for (topic, n), first in zip(self._reader.inputs.places, start, strict=True):
+            if offsets := self._offsets.get(topic):
+                read = max(offsets.get(str(n), 0), self._passed.get(topic, {}).get(str(n), 0))
+                if first > read:
+                    where = {"topic": topic, "partition": n, "from": read, "to": first}
+                    log.warning("input records were deleted before they were read", extra=where)
+                    self.deleted.append((topic, n))
 
     def close(self) -> None:
         """Leave the reader, and disconnect it if nobody else uses it."""
@@ -268,8 +287,12 @@ class Subscription:
 
     def _advance(self, position: Position, checkpoint: Position) -> None:
         self._position, self._checkpoint = position, checkpoint
-        for (topic, n), offset in zip(self._reader.inputs.places, checkpoint, strict=True):
+        for (topic, n), offset, read in zip(self._reader.inputs.places, checkpoint, position, strict=True):
             self._offsets.setdefault(topic, {})[str(n)] = offset
+            if read > offset:
+                self._passed.setdefault(topic, {})[str(n)] = read
+            elif topic in self._passed:
+                self._passed[topic].pop(str(n), None)
 
 
 def _is_stalled(reader: _Reader) -> bool:

@@ -63,6 +63,8 @@ class Journal(Entries):
         self._publisher = Publisher(kafka)
         self.offsets: dict[str, dict[str, int]] = {}
         """Next offset to read, by input topic and partition."""
+        self.passed: dict[str, dict[str, int]] = {}
+        """How far reading had come, where that is beyond `offsets`."""
         self._landmarks: dict[str, Landmarks] = {}
         self._fills_read = 0
         self._losses: list[str] = []
@@ -89,7 +91,7 @@ class Journal(Entries):
         self._resume(newest_position(self._kafka, self._partition))
 
     def _resume(self, newest: Position) -> None:
-        self.seqs, self.offsets = dict(newest.seqs), newest.offsets
+        self.seqs, self.offsets, self.passed = dict(newest.seqs), newest.offsets, newest.passed
         self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
 
     def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
@@ -122,6 +124,7 @@ class Journal(Entries):
                 records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
                 if any(is_missed(read_own(each, Event)) for each in records):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
+                    self.passed.setdefault(FILLS, {}).setdefault(str(n), offsets[str(n)])
                     offsets[str(n)] = 0
 
     def rewind_replaced_commands(self, books: Collection[str], recalled: Iterable[str], now: int) -> bool:
@@ -170,7 +173,7 @@ class Journal(Entries):
 
     def _position(self) -> Position:
         running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
-        return Position(self.seqs, self.offsets, running)
+        return Position(self.seqs, self.offsets, running, self.passed)
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""

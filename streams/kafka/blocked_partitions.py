@@ -16,9 +16,10 @@ from confluent_kafka import IsolationLevel, KafkaException, TopicPartition
 from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.base import NS_PER_MS
-from quorum.schemas.topics import PAPER_FILLS
+from quorum.schemas.topics import CONTROL, PAPER_FILLS
 from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.failover import listed_offset
+from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, Place
 from quorum.streams.monitoring.metrics import BLOCKED
@@ -33,6 +34,7 @@ The producer chooses that timestamp, so it may be wrong.
 """
 TIMEOUT_S = 2.0
 MAX_NAMED = 3
+COMMANDS = (CONTROL, 0)
 log = getLogger("quorum.transactions")
 
 
@@ -59,10 +61,19 @@ def about_blocked(blocked: Sequence[Blocked]) -> str:
     if not blocked:
         return ""
     more = f" and {len(blocked) - MAX_NAMED} more" if len(blocked) > MAX_NAMED else ""
+    kill = ", not even the kill switch" if any((x.topic, x.partition) == COMMANDS for x in blocked) else ""
     return (
         f"an open transaction blocks {', '.join(map(str, blocked[:MAX_NAMED]))}{more}, so no later record there is"
-        " read; restart its producer with the same transactional id, or abort it (docs/runbook/blocked-partition.md)"
+        f" read{kill}; restart its producer with the same transactional id, or abort it"
+        " (docs/runbook/blocked-partition.md)"
     )
+
+
+def why_commands_wait(kafka: Kafka) -> str:
+    """Return that sentence if a transaction of any age holds commands back, or else nothing. Raises KafkaError."""
+    _, written = bounds_of(kafka, [COMMANDS], level=IsolationLevel.READ_UNCOMMITTED)[COMMANDS]
+    _, stable = bounds_of(kafka, [COMMANDS])[COMMANDS]
+    return about_blocked([Blocked(kafka.namespace, *COMMANDS, stable)]) if stable < written else ""
 
 
 class TransactionWatch:

@@ -46,6 +46,8 @@ class Position(msgspec.Struct, frozen=True):
     """Next offset to read, by input topic and partition."""
     landmarks: dict[Name, tuple[str, ...]] = {}
     """By book, the ids of some records that `fills` must have: see `streams.journal.landmarks`."""
+    passed: dict[str, dict[str, Count]] = {}
+    """How far reading had come, where that is beyond `offsets`: those stay before the markers after the last fill."""
 
     def fills_read(self, partition: int) -> int:
         """Return the next offset to read in a partition of `fills`."""

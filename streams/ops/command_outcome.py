@@ -48,6 +48,8 @@ class Outcome(msgspec.Struct, frozen=True):
     """What keeps the book's executors from closing what is `left`."""
     unknown: str = ""
     """Why the command could not be followed any further. It may have taken effect."""
+    blocked: str = ""
+    """What keeps sequencers from reading the command, and the remedy."""
 
     def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
         """Return this outcome with the risk decisions on a manual trade or a confirmation added.
@@ -97,9 +99,11 @@ class Outcome(msgspec.Struct, frozen=True):
                     f" you repeat it or act there; it could not be followed: {self.unknown}{still_open}"
                 )
             case "sent":
+                why = "takes effect once `quorum paper` or a sequencer runs: check `quorum status`"
+                why = f"waits because {self.blocked}" if self.blocked else why
                 return (
-                    f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; it takes "
-                    f"effect once `quorum paper` or a sequencer runs: check `quorum status`{still_open}"
+                    f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; "
+                    f"it {why}{still_open}"
                 )
             case "journaled":
                 why = "has not decided on the trade" if self.is_undecided else f"is at entry {self.taken_seq:,}"

@@ -72,7 +72,7 @@ class Follower:
 
     def begin(self) -> None:
         readers, kernel = self._stage.readers, self._stage.kernel
-        self.inputs = Subscription(Kafka(), readers, TOPICS_READ, self.offsets, lambda *_: True, lambda: kernel.now)
+        self.inputs = Subscription(Kafka(), readers, TOPICS_READ, self.offsets, lambda *_: True, lambda: kernel.now, {})
         self.inputs.begin("earliest")
 
     def turn(self, wait_s: float = 0.1) -> None:

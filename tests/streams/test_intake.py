@@ -337,3 +337,22 @@ def test_a_bar_from_a_slow_clock_is_dated_at_its_end() -> None:
     closed = bar(1, 100.0, key="BTC/USD@x")
     early = replace(closed, observed_at=(now := closed.occurred_at - 500 * NS_PER_MS))
     assert Intake([ALPHA]).accept(record(early, "bars", now), now) == (closed, ["alpha"])
+
+
+@pytest.mark.parametrize(
+    ("first", "topic", "changes", "is_harmless"),
+    [
+        (fill(), "fills", {"observed_at": NOW + 1}, True),
+        (fill(), "fills", {"observed_at": NOW + 1, "occurred_at": NOW + 1, "signature": "other"}, True),
+        (fill(), "fills", {"observed_at": NOW + 1, "fee": Decimal(7)}, False),
+        (trade(), "ticks", {"observed_at": NOW + 1}, True),
+        (trade(), "ticks", {"occurred_at": NOW - 1}, False),
+    ],
+)
+def test_a_repeat_may_have_fresh_times(first: Event, topic: str, changes: dict[str, object], is_harmless: bool) -> None:
+    intake = Intake([ALPHA])
+    assert accept(intake, record(first, topic)) == ["alpha"]
+    letter = intake.accept(record(replace(first, **changes), topic), NOW)
+    assert isinstance(letter, RecordRefused)
+    assert ("is a duplicate" if is_harmless else "is that of another") in letter.reason
+    assert (alert_about(letter, "alpha") is None) == (is_harmless or topic == "ticks")

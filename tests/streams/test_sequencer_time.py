@@ -64,6 +64,7 @@ class Inputs:
     """A price every 5 s from a machine with a correct clock. Waiting for one lets time pass."""
 
     is_behind = False
+    deleted = ()
 
     def __init__(self, world: World, until: int) -> None:
         self.stopping = threading.Event()

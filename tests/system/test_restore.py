@@ -1,4 +1,4 @@
-"""Paper trading goes on after the journal was restored to an earlier point, or `orders` was lost."""
+"""Paper trading goes on after the journal was restored to an earlier point, or topics have lost records."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.execution import FundingPaid, OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.events.operations import ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, STRATEGY_STATES
 from quorum.storage.log import FileLog
@@ -59,7 +59,7 @@ from quorum.streams.strategy.app import StrategyAgent
 from quorum.streams.supervision import Part, Turns, until_stopped
 from tests.executor.world import ACCOUNT
 from tests.system import threads
-from tests.system.kafka.broker import Broker, Partition
+from tests.system.kafka.broker import Broker, Partition, Transaction
 from tests.system.kernel import Kernel
 from tests.system.plan import BTC, plan_of
 from tests.system.seams import simulated
@@ -604,5 +604,126 @@ def test_an_upgrade_keeps_an_account_whose_answers_are_on_their_way(restarts: in
             )
             stage.kernel.sleep(4)
         booked(executor)
+
+    Stage().play(scene)
+
+
+def loss_alerts() -> set[str]:
+    """Return the severities of the book's alerts about deleted inputs."""
+    found = (x for place in places_of(["alerts"]) for x in read_events(KAFKA, *place, AlertRaised))
+    return {x.severity for x in found if x.book == BOOK.name and "runbook/deleted-inputs.md" in x.text}
+
+
+def is_halted() -> bool:
+    desk = present_state(KafkaLog(KAFKA), BOOK.name).running.desk
+    assert desk is not None
+    return "invariant" in desk.breakers.constraints
+
+
+def lose_a_record(stage: Stage, topic: str, n: int) -> None:
+    partitions = stage.broker.topics[topic]
+    if n == len(partitions):
+        partitions.append(Partition(topic, n))
+    partitions[n].append((None, b"unread", None, 1), None, stage.kernel.now)
+    partitions[n].delete_records()
+
+
+def abort_a_fill(stage: Stage) -> None:
+    stage.broker.topics["fills"][N].append((None, b"", None, 1), stage.broker.transaction("own", 9), stage.kernel.now)
+    stage.broker.fence("own")
+
+
+@pytest.mark.parametrize(
+    ("topic", "n", "alerts", "halts"),
+    [
+        ("fills", N, {"critical"}, True),
+        ("fills", 8, {"critical"}, True),
+        ("control", 0, {"critical"}, True),
+        ("targets", N, {"critical"}, False),
+        ("ticks", 0, {"warning"}, False),
+        ("external-targets", 0, set(), False),
+        (PAPER_FILLS, (N + 1) % 8, set(), False),
+    ],
+)
+def test_inputs_that_were_deleted_unread_are_reported(topic: str, n: int, alerts: set[str], halts: bool) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.trade(4)
+        lose_a_record(stage, topic, n)
+        with stage.deciding():
+            stage.trade(3)
+        assert (loss_alerts(), is_halted()) == (alerts, halts)
+
+    Stage().play(scene)
+
+
+def test_a_deleted_fill_halts_a_book_with_its_stop_until_an_operator_who_can_know_resumes_it() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            while not filled(events(PAPER_FILLS)):
+                stage.trade(1)
+            stage.kernel.sleep(2)
+        orders = events(ORDERS)
+        assert any(each.role == "stop" for each in orders)
+        lose_a_record(stage, PAPER_FILLS, N)
+        stage.command(BookResumed, operator="test", reason="before the alert")
+        stage.kernel.sleep(10)
+        with stage.deciding():
+            stage.kernel.sleep(3)
+            assert (loss_alerts(), is_halted(), events(ORDERS)) == ({"critical"}, True, orders)
+            stage.command(BookResumed, operator="test", reason="after the alert")
+            stage.kernel.sleep(2)
+        with stage.deciding():
+            stage.kernel.sleep(3)
+        assert not is_halted()
+
+    Stage().play(scene)
+
+
+def test_deleted_markers_and_records_that_were_read_or_precede_the_book_are_no_loss(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.trade(4)
+            abort_a_fill(stage)
+            stage.trade(3)
+        for topic, n in (("fills", N), ("control", 0), ("ticks", 0)):
+            stage.broker.topics[topic][n].delete_records()
+        with stage.deciding():
+            stage.trade(3)
+        assert (loss_alerts(), is_halted()) == (set(), False)
+
+    stage = Stage()
+    for topic in ("fills", "control", "ticks"):
+        lose_a_record(stage, topic, 0)
+    stage.play(scene)
+    assert "deleted" not in caplog.text
+
+
+def test_markers_that_a_restore_has_deleted_are_no_loss(caplog: pytest.LogCaptureFixture) -> None:
+    def scene(stage: Stage) -> None:
+        abort_a_fill(stage)
+        with stage.deciding():
+            stage.trade(4)
+        stage.cut("fills", 0)
+        with stage.deciding():
+            stage.trade(15)
+        assert (loss_alerts(), is_halted(), newest_position(KAFKA, N).fills_read(N)) == (set(), False, 0)
+
+    Stage().play(scene)
+    assert "deleted" not in caplog.text
+
+
+def test_a_command_behind_an_open_transaction_names_it() -> None:
+    def scene(stage: Stage) -> None:
+        now = stage.kernel.now
+        kill = KillSwitchPulled(id="k", key=BOOK.name, occurred_at=now, observed_at=now, operator="o", reason="r")
+        assert "a sequencer runs" in command(KafkaLog(KAFKA), kill, 1, sign=False).sentence(kill, 1)
+        stage.broker.topics["control"][0].append((None, b"", None, 1), Transaction("open", 0), now)
+        text = command(KafkaLog(KAFKA), kill, 1, sign=False).sentence(kill, 1)
+        assert "an open transaction blocks control/0 at offset 2" in text
+        assert "not even the kill switch" in text
+        assert "sequencer" not in text
 
     Stage().play(scene)

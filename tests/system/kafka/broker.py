@@ -43,7 +43,7 @@ class Partition:
         self.messages: list[Message | None] = []
         self.written_at: list[int] = []
         self.readers: dict[Reader, None] = {}
-        self.leaderless_until = 0
+        self.leaderless_until = self.start = 0
         self._transactions: list[Transaction | None] = []
         self._open: dict[Transaction, int] = {}
 
@@ -67,6 +67,11 @@ class Partition:
             transaction.unmarked[self] = None
         self._add(message, transaction, now)
         return message
+
+    def delete_records(self) -> None:
+        """Delete all records. A consumer that is behind gets no error, unlike Kafka's."""
+        self.start = len(self.messages)
+        self.messages = [None] * self.start
 
     def mark(self, transaction: Transaction, now: int) -> None:
         if self._open.pop(transaction, None) is not None:

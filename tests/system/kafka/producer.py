@@ -164,13 +164,14 @@ class AdminClient:
     def list_offsets(
         self, specs: Mapping[TopicPartition, Any], *, isolation_level: IsolationLevel, request_timeout: float
     ) -> dict[TopicPartition, SimpleNamespace]:
-        """Answer every request but that for the end with offset 0, also one for a time."""
+        """Answer every request but that for the end with the first offset, also one for a time."""
         broker, is_committed = self._broker, isolation_level == IsolationLevel.READ_COMMITTED
         latest = type(OffsetSpec.latest())  # type: ignore[no-untyped-call]
 
         def find() -> dict[TopicPartition, int]:
+            logs = {at: broker.topics[at.topic][at.partition] for at in specs}
             return {
-                at: broker.topics[at.topic][at.partition].end(is_committed=is_committed) if type(spec) is latest else 0
+                at: logs[at].end(is_committed=is_committed) if type(spec) is latest else logs[at].start
                 for at, spec in specs.items()
             }
 

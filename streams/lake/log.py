@@ -8,20 +8,22 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from itertools import accumulate, groupby
-from typing import NoReturn
+from typing import NamedTuple, NoReturn
 
 from quorum.archive.lake.chain_elements import File, Manifest, digest_of, read_link
 from quorum.archive.lake.chains import Partition
 from quorum.archive.lake.kafka_record import KafkaRecord, unpacked
 from quorum.archive.lake.layout import read_file, values_of
-from quorum.archive.lake.records import BATCH_ROWS, segments_of
+from quorum.archive.lake.records import BATCH_ROWS, records_in, segments_of
 from quorum.archive.lake.verify import file_fault, verify_partitions
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
+from quorum.replay.audit.extent import Point
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check_bounds
-from quorum.schemas.codec import UNREADABLE, decode_own, encode
+from quorum.schemas.codec import UNREADABLE, decode, decode_own, encode
 from quorum.schemas.errors import DivergedError, RefusedError, StoreError
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
@@ -29,12 +31,32 @@ from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.streams.embedded import parts
 from quorum.streams.event_log import BookLog
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, read_frame
+from quorum.streams.kafka.wire import BY_BOOK, MOVED, read_frame
 
 OnProgress = Callable[[str, int, int], None]
 """Receives the name of a step, the amount done and the total."""
 CHECKING, READING = "checking the lake's files", "reading the lake"
 _CHECKED = JOURNAL, *DERIVED_TOPICS, PROGRESS, CONTROL, FILLS, PAPER_FILLS
+_ORIGINS = {CONTROL: (CONTROL,), FILLS: (FILLS, PAPER_FILLS)}
+"""The topics that a journal's commands and fills come from."""
+
+
+class Lacking(NamedTuple):
+    """Commands or fills that the journal has, but the lake's copy of their own topics does not."""
+
+    topics: tuple[str, ...]
+    entries: list[Point]
+    newest_found: Point
+
+    def __str__(self) -> str:
+        return (
+            f"the originals of {len(self.entries):,} of the journal's entries, from {self.entries[0]} on, because they"
+            f" are not in the lake's copy of {' or '.join(f'`{topic}`' for topic in self.topics)}"
+        )
+
+    def ends_before(self, at: int) -> bool:
+        """Return whether the copy lacks an entry from before this time in ns, and all later ones."""
+        return any(entry > self.newest_found and entry.at < at for entry in self.entries)
 
 
 class LakeLog(BookLog):
@@ -58,6 +80,10 @@ class LakeLog(BookLog):
     @abstractmethod
     def newest_progress(self) -> Event | None:
         """Return the desk's last report on how far it had come, if the lake has one."""
+
+    def lacking_inputs(self) -> Iterator[Lacking]:
+        """Yield what the lake lacks of the inputs that `journal` has returned. A single chain cannot lack a topic."""
+        yield from ()
 
     def _advance(self, rows: int) -> None:
         self._rows_read += rows
@@ -97,16 +123,35 @@ class ClusterLake(LakeLog):
             self._fail(faults[0], len(faults) - 1)
         self.files = sum(len(chain.files) for chain in self._chains)
         self._rows = sum(link.manifest.rows for chain in self._of(*FileLog.topics) for link in chain.links)
+        self._journaled: dict[str, dict[str, Point]] = {topic: {} for topic in _ORIGINS}
+        """The commands and fills that a sequencer has read from Kafka, by id."""
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         return self._decoded(topic, book, (record.value for record in self._records(topic)))
 
     def journal(self, book: str) -> Iterator[list[Event]]:
         for record in self._records(JOURNAL):
-            if frame := read_frame(partition_of(book), record.value or b"", unpacked(record.headers), decode_own):
-                yield [entry for entry in frame[1] if entry.book == book]
+            headers = dict(unpacked(record.headers))
+            if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_own):
+                entries = [entry for entry in frame[1] if entry.book == book]
+                for entry in entries:
+                    if (topic := TOPIC_OF[type(entry)]) in _ORIGINS and MOVED not in headers:
+                        self._journaled[topic][entry.id] = Point(entry.seq, entry.observed_at)
+                yield entries
             else:
                 self.skipped[JOURNAL] += 1
+
+    def lacking_inputs(self) -> Iterator[Lacking]:
+        for name, topics in _ORIGINS.items():
+            lacking, newest = dict(self._journaled[name]), Point()
+            batches = (batch for chain in self._of(*topics) for batch in records_in(self._store, chain))
+            for record in (record for batch in batches for record in batch):
+                with suppress(RefusedError):  # the sequencer has refused it too
+                    event = decode(record.value or b"")
+                    if (event.book or event.key) == self.book:
+                        newest = max(newest, lacking.pop(event.id, newest))
+            if lacking:
+                yield Lacking(topics, sorted(lacking.values()), newest)
 
     def newest_progress(self) -> Event | None:
         for chain in self._of(PROGRESS):

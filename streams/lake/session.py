@@ -23,7 +23,7 @@ from quorum.replay.audit.live import origin_of_fills
 from quorum.replay.audit.log import Audited
 from quorum.reports.measures.price_samples import BATCH_ROWS, PriceSampler
 from quorum.reports.pages.outputs import finish
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
@@ -57,8 +57,11 @@ class Session(NamedTuple):
         skipped = (
             f"records on `{topic}` that are not Quorum's, and were skipped: {n:,}" for topic, n in lake.skipped.items()
         )
+        lacking = list(lake.lacking_inputs())
+        ended = [each for each in lacking if each.ends_before(extent.last.at - MAX_LAG_MIN * NS_PER_MIN)]
+        since = f"the end of its copy of `{'` or `'.join(ended[0].topics)}`" if ended else extent.last
         overdue = DivergedError(
-            f"{lake.where}: the desk went on for over {MAX_LAG_MIN} minutes after {extent.last}, so files were"
+            f"{lake.where}: the desk went on for over {MAX_LAG_MIN} minutes after {since}, so files were"
             " removed or the archiver is stuck; see `quorum ops lake status`"
         )
         return replace(
@@ -66,8 +69,8 @@ class Session(NamedTuple):
             proven=(*(each for each in audited.proven if each != f"{LOG}/{SUMS}"), files),  # we have just written these
             trusted=(*audited.trusted, *skipped, lake.left_out),
             until=str(extent.last),
-            not_checked=extent.rest,
-            failure=overdue if extent.is_overdue else audited.failure,
+            not_checked="; ".join(filter(None, (extent.rest, *map(str, lacking)))),
+            failure=overdue if extent.is_overdue or ended else audited.failure,
         )
 
 

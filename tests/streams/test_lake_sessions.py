@@ -28,13 +28,14 @@ from quorum.schemas.codec import encode
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.storage.rundir import RunDir
 from quorum.streams.desk import bookhost
 from quorum.streams.embedded import archiver
 from quorum.streams.embedded.segment_writer import write_segment
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers
+from quorum.streams.kafka.wire import BY_BOOK, MOVED, Position, frame_headers
 from quorum.streams.lake.source import open_sources
 from tests.cli.commands import quorum, refusal
 from tests.embedded.rig import BOOK, Rig, running
@@ -53,20 +54,23 @@ def rig() -> Iterator[Rig]:
 
 def topics_of(rig: Rig) -> Topics:
     found: Topics = {topic: [*rig.log.events(topic, rig.log.book)] for topic in (*FileLog.topics, "progress")}
+    for topic, name in (("control", "control"), ("paper-fills", "fills")):
+        found[topic] = [replace(entry, seq=0) for entry in found["journal"] if TOPIC_OF[type(entry)] == name]
     return found | {"ticks": [replace(tick, book="", seq=0) for tick in rig.entries(TradeTicked)]}
 
 
-def record(topic: str, offset: int, event: Event) -> KafkaRecord:
+def record(topic: str, offset: int, event: Event, *more: tuple[str, bytes]) -> KafkaRecord:
     headers = frame_headers(Position(seqs={event.book: event.seq}), 1) if topic == "journal" else []
+    headers += more
     return KafkaRecord(offset, event.observed_at // 10**6, 1, event.key.encode(), packed(headers), encode(event))
 
 
-def cluster_lake(folder: Path, topics: Topics) -> Path:
+def cluster_lake(folder: Path, topics: Topics, *headers: tuple[str, bytes]) -> Path:
     """Archive each topic in up to three segments, as if it were on Kafka."""
     for topic, events in topics.items():
         chain = Chain(FolderStore(folder), topic, partition_of(NAME) if topic in {"journal", *BY_BOOK} else 0)
         for lo, hi in pairwise(sorted({len(events) * n // 3 for n in range(4)})):
-            chain.commit(lo, hi, [record(topic, n, events[n]) for n in range(lo, hi)])
+            chain.commit(lo, hi, [record(topic, n, events[n], *headers) for n in range(lo, hi)])
     return folder
 
 
@@ -111,7 +115,9 @@ def test_the_lake_of_a_release_has_what_that_release_exported_from_kafka(version
             ]
             assert ids[1][: len(ids[0])] == ids[0]
         origin = "reported by the book's executor" if run.name == "real" else "simulated"
-        assert f"were {origin}" in succeed("audit", lake, "--book", run.name)
+        audited = succeed("audit", lake, "--book", run.name)
+        assert f"were {origin}" in audited
+        assert "the originals" not in audited
         assert f"the session of {run.name} in {lake}" in succeed("explain", lake, "--book", run.name, "--json")
 
 
@@ -148,7 +154,27 @@ def test_a_topic_that_ends_early_limits_the_audit_to_the_entry_before(rig: Rig, 
             )
 
 
-@pytest.mark.parametrize("topic", ["journal", "orders"])
+@pytest.mark.parametrize("topic", ["fills", "paper-fills", "control"])
+def test_inputs_that_only_the_journal_has_are_reported(rig: Rig, topic: str, tmp_path: Path) -> None:
+    rig.command(KillSwitchPulled)
+    rig.trade(3)
+    topics = topics_of(rig)
+    events = topics.pop("paper-fills" if topic == "fills" else topic)
+    for n, lost in enumerate((events, events[-1:], events[:1])):
+        kept = [replace(each, book="other") if each in lost else each for each in events] if n else []
+        audited = succeed("audit", cluster_lake(tmp_path / str(n), topics | {topic: kept}))
+        first = next(entry.seq for entry in topics["journal"] if entry.id == lost[0].id)
+        assert f"not checked: the originals of {len(lost)} of the journal's entries, from entry {first} (" in audited
+        assert f"`{topic}`" in audited
+        assert "every byte equal" not in audited
+
+
+def test_entries_from_before_a_move_need_no_originals(rig: Rig, tmp_path: Path) -> None:
+    lake = cluster_lake(tmp_path / "lake", topics_of(rig) | {"control": [], "paper-fills": []}, (MOVED, b""))
+    assert "every byte equal" in succeed("audit", lake)
+
+
+@pytest.mark.parametrize("topic", ["journal", "orders", "paper-fills", "control"])
 def test_a_topic_that_ends_long_before_the_others_fails(rig: Rig, topic: str, tmp_path: Path) -> None:
     before = topics_of(rig)[topic][:-1]
     rig.now += (extent.MAX_LAG_MIN + 1) * 60 * NS_PER_S

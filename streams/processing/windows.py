@@ -140,6 +140,10 @@ class Windows:
                 yield from self._results(found.rows, key, interval_ns)
         self._next_end = min((end for end, _, _ in self._open), default=NEVER)
 
+    def mark_before(self, end: int) -> Mark:
+        """Return the mark from which the intervals that end at `end`, in ns, and all later ones are published."""
+        return Mark(end + LATENESS_NS - 1, min((end - 1) // length * length for length in self._intervals))
+
     def first_needed(self, place: Place, after: int) -> int:
         """Return the first offset of a partition that is still needed, or `after` if none is."""
         return min((each.first[place] for each in self._open.values() if place in each.first), default=after)

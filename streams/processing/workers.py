@@ -5,7 +5,7 @@ records may be in any of them.
 
 A worker commits the offset of the first record whose interval is not over, with its publishing progress as metadata. It
 commits after its results have arrived. If it dies in between, its successor publishes them again with the same ids, so
-they count once.
+they count once. If the offsets are lost, its newest published result shows where to continue.
 """
 
 from __future__ import annotations
@@ -25,7 +25,8 @@ from confluent_kafka import IsolationLevel
 from faust.types import TP
 
 from quorum.archive.processed.bars import LATENESS_NS
-from quorum.schemas.base import Event
+from quorum.display.formats import iso
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
@@ -34,7 +35,8 @@ from quorum.streams.kafka.faust.fetching import FetchConsumer, Fetched, FetchTra
 from quorum.streams.kafka.faust.running import COMMIT_S, FaustPart, make_app
 from quorum.streams.kafka.lag import bounds_of, current_places
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader
+from quorum.streams.kafka.reading import Reader, backwards
+from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import Place
 from quorum.streams.monitoring.metrics import PROCESSED, PROCESSED_LATE, PROCESSED_REFUSED
@@ -51,6 +53,12 @@ SETTLE_S = 1.0
 
 Live records already have the allowance `LATENESS_NS`.
 """
+MAX_CATCH_UP_NS = NS_PER_DAY
+"""Age of the oldest inputs that a worker without offsets goes back to."""
+MAX_RESULT_BLOCKS = 4
+"""Number of blocks, about 8,800 offsets, searched for a partition's newest result."""
+MARGIN_NS, MARGIN_OFFSETS = 5 * NS_PER_MIN, 64
+"""How far before an interval such a worker starts. Only an older record shows that none of the interval is missing."""
 log = getLogger("quorum.processing")
 
 
@@ -104,7 +112,8 @@ class Processor:
         """Time of the newest record before `_earlier`. All that were sent before it lie before `_ends`."""
         self._truncated: set[Place] = set()
         """Partitions whose beginning is lost: intervals that began before their first record are incomplete."""
-        complete_from = max(state.mark.complete_from for state in states.values())
+        marks, now = [state.mark for state in states.values()], clock()
+        windows.mark = Mark(max(mark.finished_at for mark in marks), max(mark.complete_from for mark in marks))
         skips_old = start == "latest" and all(state.position < 0 for state in states.values())
         for place, state in states.items():
             position = state.position
@@ -118,10 +127,18 @@ class Processor:
             self.next_offsets[place] = max(position, state.low)
             if state.position < self.next_offsets[place] and self.next_offsets[place] > 0:
                 if self.next_offsets[place] == state.high:
-                    complete_from = max(complete_from, clock())
+                    self._leave_out(place, now)
                 else:
                     self._truncated.add(place)
-        self._windows.mark = Mark(max(state.mark.finished_at for state in states.values()), complete_from)
+
+    def _leave_out(self, place: Place, before: int) -> None:
+        """Publish no interval that began before a time in ns, and say so."""
+        if before > self._windows.mark.complete_from:
+            self._windows.mark = msgspec.structs.replace(self._windows.mark, complete_from=before)
+            log.warning(
+                "older inputs are deleted or not read, so unpublished intervals that began earlier are left out",
+                extra={"role": self._role, "place": place, "before": iso(before)},
+            )
 
     def to_commit(self) -> tuple[dict[Place, int], Mark]:
         """Return the offsets at which a successor has to start, and the mark that it needs."""
@@ -176,8 +193,7 @@ class Processor:
     def _add(self, event: Event, place: Place, offset: int) -> None:
         if place in self._truncated:
             self._truncated.discard(place)
-            mark = self._windows.mark
-            self._windows.mark = msgspec.structs.replace(mark, complete_from=max(mark.complete_from, event.observed_at))
+            self._leave_out(place, event.observed_at)
         self._seen[place] = max(self._seen.get(place, 0), event.observed_at)
         if offset < self._earlier.get(place, 0):
             self._covered = max(self._covered, event.observed_at)
@@ -273,10 +289,41 @@ class ProcessingPart(FaustPart):
             if not places:
                 return {}
             if self._processor is None:
-                states = await asyncio.to_thread(self._read_states, places)
-                self._processor = Processor(self._role, self._windows(), states, self._start, self._clock.latest)
+                self._processor = await asyncio.to_thread(self._resume, places)
             offsets = self._processor.next_offsets
             return {TP(self._kafka.name(topic), n): offsets.setdefault((topic, n), 0) for topic, n in places}
+
+    def _resume(self, places: list[Place]) -> Processor:
+        """Continue from the offsets, or else from the newest result. Raises KafkaException, KafkaError."""
+        windows, states, start = self._windows(), self._read_states(places), self._start
+        is_lost = start == "latest" and all(state.position < 0 for state in states.values())
+        if is_lost and (end := max(self._result_ends(), default=0)):
+            log.warning(
+                "no offsets are saved; continuing from the newest published result",
+                extra={"role": self._role, "from": iso(end)},
+            )
+            mark = windows.mark_before(end)  # a crash may have left that moment's results half published
+            states, start = self._rewound(states, mark), "earliest"
+        return Processor(self._role, windows, states, start, self._clock.latest)
+
+    def _result_ends(self) -> Iterator[int]:
+        """Yield when the newest result of each partition ended, in ns. A feed's bars lack our exact delay."""
+        for place, (low, high) in bounds_of(self._kafka, current_places(self._kafka, [self._role])).items():
+            for record in backwards(self._kafka, *place, MAX_RESULT_BLOCKS) if low < high else ():
+                event = read_own(record, Event)
+                if event and event.occurred_at + LATENESS_NS == event.observed_at <= self._clock.latest():
+                    yield event.occurred_at
+                    break
+
+    def _rewound(self, states: Mapping[Place, PartitionState], mark: Mark) -> dict[Place, PartitionState]:
+        """Return the states as if the partitions began shortly before the inputs that a mark needs."""
+        since = max(mark.complete_from - MARGIN_NS, self._clock() - MAX_CATCH_UP_NS)
+        with Reader(self._kafka) as reader:
+            found = reader.offsets_at(dict.fromkeys(states, since // NS_PER_MS))
+        return {
+            place: state._replace(mark=mark, low=max(state.low, found.get(place, state.high) - MARGIN_OFFSETS))
+            for place, state in states.items()
+        }
 
     def _read_states(self, places: list[Place]) -> dict[Place, PartitionState]:
         """Return the committed and available offsets of partitions. Raises KafkaException, KafkaError."""

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import pyarrow as pa
 import pytest
+from msgspec.structs import replace
 
 from quorum.archive.lake.columns import bar_events
 from quorum.archive.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.archive.processed.sentiment import LEXICONS, TEXT_COLUMNS, sentiment_of, text_row
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.streams.kafka.publisher import Publisher
@@ -66,9 +68,14 @@ def send(kafka: Kafka, events: Iterable[Event]) -> None:
 
 
 @contextmanager
-def working(kafka: Kafka, role: ProcessedRole, windows: Callable[[], Windows] | None = None) -> Iterator[None]:
+def working(
+    kafka: Kafka,
+    role: ProcessedRole,
+    windows: Callable[[], Windows] | None = None,
+    start: Literal["earliest", "latest"] = "earliest",
+) -> Iterator[None]:
     stopping = threading.Event()
-    part = ProcessingPart(kafka, role, start="earliest", windows=windows)
+    part = ProcessingPart(kafka, role, start=start, windows=windows)
     thread = threading.Thread(target=part.run, args=(stopping,))
     thread.start()
     try:
@@ -138,6 +145,51 @@ def test_killed_workers_neither_lose_nor_change_bars(kafka: Kafka, tmp_path: Pat
     events = published(kafka, "bars")
     assert by_id(events) == expected
     assert all(expected[event.id] == event for event in events), "an event published twice is the same"
+
+
+def send_in_time(kafka: Kafka, events: Sequence[Event]) -> None:
+    """Send events with the timestamps that a live producer would have given their records."""
+    times = (event.observed_at for event in events)
+    Publisher(kafka, lambda: next(times)).publish(events)
+
+
+def hours_ago(hours: int) -> int:
+    return (time.time_ns() // NS_PER_HOUR - hours) * NS_PER_HOUR
+
+
+@pytest.mark.parametrize("hours", [4, pytest.param(30, marks=pytest.mark.nightly)])
+def test_without_offsets_bars_continue_after_the_newest(
+    kafka: Kafka, hours: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    began, end = hours_ago(hours), hours_ago(1)
+    times = enumerate(range(began - AT, end - AT, 13 * NS_PER_S))
+    trades = [trade(KEYS[n % 2], n, at, price=100.0 + n % 13, size=0.1) for n, at in times]
+    bars = [bar for ns in INTERVALS.values() for bar in bar_events(bars_of(table(trades), ns))]
+    bars.sort(key=lambda bar: bar.occurred_at)
+    died = began + 107 * NS_PER_MIN
+    of_a_feed = replace(bars[-1], id="feed", observed_at=end)
+    before = [*[bar for bar in bars if bar.occurred_at <= died][:-1], of_a_feed]
+    send_in_time(kafka, [*map(tick, trades), *quotes(end + LATENESS_NS), *before])
+    wanted = by_id(bar for bar in bars if bar.occurred_at > end - 21 * NS_PER_HOUR)
+    with working(kafka, "bars", start="latest"):
+        wait_for(lambda: by_id(published(kafka, "bars")).keys() >= wanted.keys())
+    events, whole = published(kafka, "bars"), by_id([*bars, of_a_feed])
+    assert all(event == whole[event.id] for event in events)
+    assert len(events) - len(by_id(events)) <= 1
+    assert "continuing from the newest published result" in caplog.text
+    assert (by_id(events) != whole) == ("are left out" in caplog.text) == (hours > 24)
+
+
+@pytest.mark.nightly
+def test_without_offsets_sentiment_continues_after_the_newest(kafka: Kafka) -> None:
+    texts = [
+        TweetPosted(id=f"t{at}", key="BTC", occurred_at=at, observed_at=at, author="ann", text="great win")
+        for at in range(hours_ago(5) + NS_PER_MIN, hours_ago(1) + 2 * NS_PER_MIN, 20 * NS_PER_MIN)
+    ]
+    measured = [*sentiment_of(pa.Table.from_pylist([*map(text_row, texts[:-1])], schema=TEXT_COLUMNS))]
+    send_in_time(kafka, [*texts, measured[0]])
+    with working(kafka, "sentiment", start="latest"):
+        wait_for(lambda: by_id(published(kafka, "sentiment")) == by_id(measured))
 
 
 def test_sentiment_covers_tweets_and_news(kafka: Kafka) -> None:

@@ -88,15 +88,17 @@ def test_accepts_offsets_without_records() -> None:
     assert processor.next_offsets == {PLACE: 9}
 
 
-def test_omits_a_bar_whose_first_ticks_are_missing() -> None:
+def test_omits_a_bar_whose_first_ticks_are_missing(caplog: pytest.LogCaptureFixture) -> None:
     complete = process(begun(), fetched(0, len(EVENTS)))
     rest = process(begun(PartitionState(0, Mark(), 6, len(EVENTS))), fetched(6, len(EVENTS)))
     assert rest == [event for event in complete if event.id in {each.id for each in rest}]
     assert 0 < len(rest) < len(complete)
+    assert "are left out" in caplog.text
 
 
-def test_a_new_worker_that_starts_at_latest_skips_old_records() -> None:
+def test_a_new_worker_that_starts_at_latest_skips_old_records(caplog: pytest.LogCaptureFixture) -> None:
     assert begun(start="latest").next_offsets == {PLACE: len(EVENTS)}
+    assert "are left out" in caplog.text
 
 
 def members(app: Any, held: Mapping[str, bool]) -> dict[str, ConsumerProtocolMemberMetadata]:

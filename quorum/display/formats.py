@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection
 from decimal import Decimal
 from functools import lru_cache
@@ -51,6 +52,12 @@ def price(value: Number) -> str:
     integer, dot, fraction = text.partition(".")
     fraction = fraction.rstrip("0")
     return f"{integer}{dot}{fraction.ljust(2, '0')}" if fraction else integer
+
+
+def in_full(value: float | Decimal | str) -> str:
+    """Format a number with all its digits and no exponent. Any other text stays as it is."""
+    text = str(value)
+    return f"{Decimal(text):f}" if re.fullmatch(r"-?\d(\.\d+)?[eE][+-]\d\d?", text) else text
 
 
 def span(ns: float | None) -> str:

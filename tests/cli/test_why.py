@@ -14,11 +14,13 @@ import pytest
 from quorum.archive.reader.archive import open_archive
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.connectors.models.provider import corrected
+from quorum.reports.explain.evidence import explain
+from quorum.reports.explain.text import order_lines
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, ConsensusReached
+from quorum.schemas.events.execution import OrderRequested, Trail
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import (
     ModelCallEnded,
@@ -129,6 +131,7 @@ def test_why_verdict_shows_prompt_calls_citations_and_outcome(run: Path) -> None
         f"cited {request.prompt[-1].cites}\n  ",  # type: ignore[union-attr]
         "  this verdict was counted\n",
         " moved ",
+        "  interval: 1 min\n",
     ):
         assert words in result.out, words
     assert result.out.count("is the prompt above") == 2
@@ -227,6 +230,35 @@ def test_why_order_shows_proposal_approval_and_fill(run: Path) -> None:
     for words in (f"order {order.id}\n", "proposal ", "approval ", "OrderFilled "):
         assert words in result.out, words
     assert json.loads(quorum("why", order.id, "--run", run, "--json").out)["order"]["id"] == order.id
+
+
+def test_values_are_written_for_people(run: Path) -> None:
+    replace = msgspec.structs.replace
+    found = explain(run, next(RunDir(run).events("orders", OrderRequested)).id)
+    assert found.approval
+    assert found.proposal
+    clamp = Clamp(limit="fraction", value=Decimal("0.4"), before=Decimal("2E+4"), after=Decimal(8000))
+    ticks = tuple(Checked(limit="tick_size", limit_value=tick, value="2e-05") for tick in ("1E-18", "1E-8"))
+    trails = (Trail(distance=Decimal(2), in_percent=True),)
+    found = replace(
+        found,
+        proposal=replace(found.proposal, price=2e-5),
+        approval=replace(found.approval, clamps=(clamp,), checks=ticks, place_by=1_700_000_000 * 10**9),
+        order=replace(found.order, on_news=True, trails=trails, expires_at=1_700_000_060 * 10**9),
+        venue=tuple(replace(each, signature="c2ln") for each in found.venue),
+    )
+    text = "\n".join(order_lines(found))
+    for line in (
+        "price: 0.00002",
+        "reduce_only: no",
+        "clamps: limit fraction, value 0.4, before 20000, after 8000",
+        "place_by: 2023-11-14 22:13:20 UTC",
+        "expires_at: 2023-11-14 22:14:20 UTC",
+        "trails: distance 2, in_percent yes",
+        "tick_size is 0.00000001, the price is 0.00002",
+    ):
+        assert f"  {line}\n" in text
+    assert [text.count(word) for word in ("tick_size", "on_news", "signature")] == [1, 0, 0]
 
 
 def test_why_order_lists_the_vote_of_each_model(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 
 from quorum.agents.state.track_record import accuracy_of
 from quorum.agents.state.voting import takes_side
-from quorum.display.formats import moment, number, percent, price, signed, span
+from quorum.display.formats import in_full, moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
@@ -130,9 +130,8 @@ def describe_route(route: decisions.Route) -> str:
 
 def describe_check(e: decisions.Checked | decisions.TradeRejected) -> str:
     """Return a check's limit and what it measured, after the reason if it failed."""
-    details = (
-        [f"{e.limit} is {e.limit_value}", e.value and f"measured {e.value}"] if e.limit_value else [e.limit, e.value]
-    )
+    found = e.value and f"{'the price is' if e.limit == 'tick_size' else 'measured'} {in_full(e.value)}"
+    details = [f"{e.limit} is {in_full(e.limit_value)}", found] if e.limit_value else [e.limit, e.value]
     detail = ", ".join(filter(None, details))
     return f"{e.reason} ({detail})" if e.reason and detail else e.reason or detail
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from decimal import Decimal
 
 import msgspec
 
+from quorum.agents.common.money import FINEST_TICK
 from quorum.connectors.models.prompts import WITH_RESULTS
-from quorum.display.formats import moment
+from quorum.display.formats import in_full, moment, span
 from quorum.reports.explain.describe import (
     describe,
     describe_check,
@@ -23,9 +25,14 @@ from quorum.reports.explain.verdict import Call, Cited, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.targets import TargetsStated
 from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, OpinionPart, PricePart, TextPart, VerdictGiven
+from quorum.schemas.fields import Time, TimeOrZero
 
 INDENT = "  "
 _ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "place", "v")
+_LEFT_OUT = ("id", "observed_at", "routes", "checks", "on_news", "signature", *_ENVELOPE)
+"""Fields that are shown elsewhere, or that mean something only to an executor."""
+_NO_TICK = "tick_size", str(FINEST_TICK)
+"""The limit that is logged for an instrument without a tick size."""
 
 
 def verdict_lines(why: Why) -> Iterator[str]:
@@ -69,7 +76,8 @@ def order_lines(evidence: Evidence) -> Iterator[str]:
     if evidence.approval and evidence.approval.routes:
         yield from _block("venues compared", list(map(describe_route, evidence.approval.routes)))
     if evidence.approval and evidence.approval.checks:
-        yield from _block("checks passed", list(map(describe_check, evidence.approval.checks)))
+        checks = (each for each in evidence.approval.checks if (each.limit, each.limit_value) != _NO_TICK)
+        yield from _block("checks passed", list(map(describe_check, checks)))
     for event in evidence.venue:
         yield from _block(f"{type(event).__name__} {event.id}", _fields(event))
 
@@ -117,8 +125,8 @@ def _miss_lines(miss: Miss) -> Iterator[str]:
     yield f"  {moment(miss.at)}{off}{f', and {miss.count - 1:,} more like it' if miss.count > 1 else ''}"
     yield f"    {one_line(miss.sentence)}"
     for lack in miss.shortfalls:
-        limit = f"{lack.limit} is {lack.limit_value}" if lack.limit_value else lack.limit
-        facts = ", ".join(filter(None, (limit, lack.value and f"found {lack.value}")))
+        limit = f"{lack.limit} is {in_full(lack.limit_value)}" if lack.limit_value else lack.limit
+        facts = ", ".join(filter(None, (limit, lack.value and f"found {in_full(lack.value)}")))
         yield "    " + one_line(f"{facts}: needed {lack.needed}" if facts else f"needed {lack.needed}")
     yield from (f"      {trade}" for trade in miss.similar)
 
@@ -236,14 +244,37 @@ def _outcome_lines(why: Why) -> list[str]:
 
 def _fields(event: msgspec.Struct) -> list[str]:
     """Return an event's fields, except the envelope and those at their defaults; multi-line texts keep their lines."""
-    left_out = {"id", "observed_at", "routes", "checks", *_ENVELOPE}
     lines = []
-    for field in msgspec.structs.fields(event):
-        value = getattr(event, field.name)
-        if field.name not in left_out and (field.required or value != field.default):
-            first, *rest = str(value).split("\n")
-            lines += [f"{field.encode_name}: {first}", *(f"{INDENT}{line}" for line in rest)]
+    for name, text in _named_values(event):
+        first, *rest = text.split("\n")
+        lines += [f"{name}: {first}", *(f"{INDENT}{line}" for line in rest)]
     return lines
+
+
+def _named_values(record: msgspec.Struct) -> Iterator[tuple[str, str]]:
+    for field in msgspec.structs.fields(record):
+        name, value = field.encode_name, getattr(record, field.name)
+        if field.name in _LEFT_OUT or value in (None, "", field.default):
+            continue
+        if field.type in (Time, TimeOrZero):
+            yield name, f"{moment(value)} UTC"
+        elif name.endswith("_ns"):
+            yield name.removesuffix("_ns"), span(value)
+        else:
+            yield name, _value(value)
+
+
+def _value(value: object) -> str:
+    match value:
+        case bool():
+            return "yes" if value else "no"
+        case float() | Decimal():
+            return in_full(value)
+        case tuple():
+            return "; ".join(map(_value, value))
+        case msgspec.Struct():
+            return ", ".join(f"{name} {text}" for name, text in _named_values(value))
+    return str(value)
 
 
 def _lines(text: str) -> list[str]:

@@ -25,6 +25,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.checks import check_bounds
 from quorum.schemas.codec import UNREADABLE, decode, decode_own, encode
 from quorum.schemas.errors import DivergedError, RefusedError, StoreError
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.topics import CONTROL, FILLS, JOURNAL, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, FileLog
@@ -135,7 +136,9 @@ class ClusterLake(LakeLog):
             if frame := read_frame(partition_of(book), record.value or b"", headers.items(), decode_own):
                 entries = [entry for entry in frame[1] if entry.book == book]
                 for entry in entries:
-                    if (topic := TOPIC_OF[type(entry)]) in _ORIGINS and MOVED not in headers:
+                    # A sequencer halts a book with a difference of its own, which was never on a topic.
+                    has_original = MOVED not in headers and type(entry) is not DifferenceFound
+                    if has_original and (topic := TOPIC_OF[type(entry)]) in _ORIGINS:
                         self._journaled[topic][entry.id] = Point(entry.seq, entry.observed_at)
                 yield entries
             else:

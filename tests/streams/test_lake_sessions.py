@@ -34,6 +34,7 @@ from quorum.storage.rundir import RunDir
 from quorum.streams.desk import bookhost
 from quorum.streams.embedded import archiver
 from quorum.streams.embedded.segment_writer import write_segment
+from quorum.streams.journal.deletions import deletion_halt
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import BY_BOOK, MOVED, Position, frame_headers
 from quorum.streams.lake.source import open_sources
@@ -167,6 +168,13 @@ def test_inputs_that_only_the_journal_has_are_reported(rig: Rig, topic: str, tmp
         assert f"not checked: the originals of {len(lost)} of the journal's entries, from entry {first} (" in audited
         assert f"`{topic}`" in audited
         assert "every byte equal" not in audited
+
+
+def test_a_halt_by_the_sequencer_needs_no_original(rig: Rig, tmp_path: Path) -> None:
+    topics = topics_of(rig)
+    last = topics["journal"][-1]
+    topics["journal"].append(replace(deletion_halt("fills", NAME, last.seq, last.observed_at), seq=last.seq + 1))
+    assert "the originals" not in succeed("audit", cluster_lake(tmp_path / "lake", topics))
 
 
 def test_entries_from_before_a_move_need_no_originals(rig: Rig, tmp_path: Path) -> None:

@@ -38,7 +38,9 @@ def command(kind: type[BookPaused | BookResumed], book: str) -> BookPaused | Boo
 def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tmp_path: Path, seed: int) -> None:
     victims = random.Random(seed).sample(ROLES, len(ROLES))
     book = write_live_book(tmp_path / "alpha.yaml", "alpha", deadline_s=600)
-    first_is_down = replace(kafka, bootstrap=f"127.0.0.1:1, {kafka.bootstrap}")  # any living address must do
+    first_is_down = replace(
+        kafka, bootstrap=f"127.0.0.1:1, {kafka.bootstrap}", replicas=1
+    )  # any living address must do
     session = Session(first_is_down, tmp_path)
     session.books = [tmp_path / "alpha.yaml"]
     try:

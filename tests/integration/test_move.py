@@ -76,7 +76,7 @@ def die_after(name, calls=1, when=lambda *_: True):
 STEPS = {
     "sealed": "die_after('_seal')",
     "copying": "die_after('_produce_entries', 3)",
-    "saving": "die_after('produce', when=lambda _, topic, *__: topic.endswith('snapshots'))",
+    "saving": "die_after('produce_state')",
     "saved": "die_after('_save')",
     "announced": "die_after('_announce')",
     "starting": "die_after('produce', when=lambda _, topic, *__: topic.endswith('books'))",

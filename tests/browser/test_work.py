@@ -64,8 +64,8 @@ def test_a_file_becomes_two_compared_runs_and_a_book(page: Page) -> None:
     assert_accessible(page)
 
     visit(page, "what-if", book="run:first")
-    page.get_by_label("Search").fill("slippage of market")
-    page.get_by_label("slippage_bps").fill("30")
+    page.get_by_label("Search").fill("slippage take-profit basis points")
+    page.get_by_label("venue.slippage_bps").fill("30")
     expect(card(page, "Run")).to_contain_text("replay ./runs/first --set venue.slippage_bps=30 --out runs/first-2")
     press(page, "Replay")
     expect(card(page, "Settings that differ").get_by_role("cell")).to_have_text(["1", "30"])

@@ -92,7 +92,7 @@ BUGS = {
     ),
     "places-before-logging": Bug(
         "venue",
-        48,
+        181,
         "streams.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
@@ -102,7 +102,7 @@ BUGS = {
     ),
     "timeout-means-refused": Bug(
         "venue",
-        0,
+        28,
         "streams.executor.driver",
         "result = m.Failure(str(result) if",
         "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
@@ -111,11 +111,11 @@ BUGS = {
         "venue", 3, "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
     ),
     "ignores-plan": Bug(
-        "archiver", 0, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
+        "archiver", 11, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
     ),
     "no-seek-after-failure": Bug(
         "archiver",
-        1,
+        10,
         "streams.lake.archiver",
         "            self._consumer.seek(TopicPartition(*place, done.first))\n",
         "",

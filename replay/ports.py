@@ -35,7 +35,7 @@ class Strategy(Protocol):
         """Run the strategy on bars that closed together (none at a timeout), and pass its targets to `journal`."""
 
     def follow(self, entry: Event, events: Sequence[Event], /) -> Iterable[Event]:
-        """Tell the user's code of an input such as a fill. Return its warnings and risk-check results, to be logged."""
+        """Pass an input such as a fill to the user's code. Return its warnings and risk-check results, to be logged."""
 
     def snapshot(self) -> bytes:
         """Return the encoded state."""

@@ -74,7 +74,7 @@ def restore(
         if PIECE.encode() in (message.key() or b""):
             pieces[message.key() or b""] = message
             continue
-        name, at = (message.key() or b"").removesuffix(UPGRADE.encode()), _offset_of(message)
+        name, at = (message.key() or b"").removesuffix(UPGRADE.encode()), resume_offset(header_of(message, OFFSET))
         key, is_in_reach = pending.get(name), before is None or 0 <= at <= before
         if key is None or not (is_in_reach or (since_upgrade and name != message.key())):
             continue
@@ -134,10 +134,9 @@ def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: i
     return last is None or (last.seq, last.observed_at) == (seq, observed_at)
 
 
-def _offset_of(message: Message) -> int:
-    """Return the journal offset from which a state resumes; -1 if its header has none."""
-    digits = header_of(message, OFFSET) or b""
-    return int(digits) if digits.isdigit() and len(digits) <= MAX_OFFSET_DIGITS else -1
+def resume_offset(header: str | bytes | None) -> int:
+    """Return the journal offset from which a state resumes, given its `OFFSET` header; -1 if that has none."""
+    return int(header) if header and header.isdigit() and len(header) <= MAX_OFFSET_DIGITS else -1
 
 
 class Snapshots:

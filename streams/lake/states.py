@@ -39,7 +39,7 @@ from quorum.schemas.topics import (
     TOPIC_OF,
 )
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import MAX_OFFSET_DIGITS, PIECE, UPGRADE, is_in_journal
+from quorum.streams.desk.snapshots import PIECE, UPGRADE, is_in_journal, resume_offset
 from quorum.streams.kafka.reading import newest_position, read_journal, start_of_book
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import OFFSET, PARTITIONS_OF
@@ -201,8 +201,7 @@ class StateChoice:
             if is_piece and key in newest:
                 newest[key].offsets.append(record.offset)
                 continue
-            digits = dict(unpacked(record.headers)).get(OFFSET) or b""
-            resume_at = int(digits) if digits.isdigit() and len(digits) <= MAX_OFFSET_DIGITS else 0
+            resume_at = max(0, resume_offset(dict(unpacked(record.headers)).get(OFFSET)))
             states.append(_State(saved.key, saved.book, saved.seq, saved.observed_at, resume_at, [record.offset]))
             newest[saved.key] = states[-1]
         return states

@@ -110,7 +110,7 @@ class Compared(msgspec.Struct, frozen=True):
 
 
 def ranked(frame: Frame) -> Market:
-    """Give market rows the tie-breaking rank that they have in a backtest, among events with the same time."""
+    """Assign market rows the tie-breaking rank that they have in a backtest, among events with the same time."""
     return Market(frame, np.full(len(frame), RANKS["ticks"]))
 
 

@@ -47,7 +47,7 @@ class SessionStrategy:
             journal(self._event(TargetsStated, now, targets=(), saw=self._saw))
 
     def follow(self, entry: Event, events: Sequence[Event]) -> list[Event]:
-        """Tell the user's code of an input such as a fill. Return its warnings and risk-check results, to be logged."""
+        """Pass an input such as a fill to the user's code. Return its warnings and risk-check results, to be logged."""
         try:
             return [*self._host.follow(entry, events)] if self._host else []
         except Exception as error:  # noqa: BLE001 - whatever the risk file raises

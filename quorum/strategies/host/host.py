@@ -41,7 +41,7 @@ class Host:
             self.due = strategy.inputs.moments.due
 
     def follow(self, entry: Event, events: Sequence[Event]) -> Iterable[Event]:
-        """Tell the user's code of an input such as a fill. Return its warnings and risk-check results, to be logged."""
+        """Pass an input such as a fill to the user's code. Return its warnings and risk-check results, to be logged."""
         warnings = self.strategy.follow(entry, events) if self.strategy else ()
         return chain(warnings, self.risk_file.follow(entry, events)) if self.risk_file else warnings
 

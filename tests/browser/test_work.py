@@ -15,6 +15,7 @@ from playwright.sync_api import Page, expect
 
 from quorum.api.security.credentials import USUAL
 from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
 from tests.api.prices import daily_csv
 from tests.api.serving import serving
 from tests.browser.browsing import assert_accessible, card, press, visit, wait_until_drawn
@@ -90,6 +91,21 @@ def test_a_file_becomes_two_compared_runs_and_a_book(page: Page) -> None:
         page.reload()
     assert drawn(page) == clicked
     assert [curve[-1] for curve in overlay.value.json()["returns_pct"]] == pytest.approx(returns[::-1], abs=1e-3)
+
+
+def test_a_timeframe_is_chosen_in_words_for_a_new_run_and_a_what_if(toy: Page) -> None:
+    visit(toy, "new", base="toy.yaml")
+    expect(toy.get_by_label("Timeframe").locator("option:checked")).to_have_text("1 day")
+    toy.get_by_label("Timeframe").select_option(label="1 week")
+    expect(card(toy, "Run")).to_contain_text("--set features.bar_s=604800")
+    assert quorum("replay", "toy.yaml", "--out", "runs/daily").code == 0
+    toy.reload()
+    visit(toy, "what-if", book="run:daily")
+    toy.get_by_label("Timeframe").select_option(label="1 week")
+    expect(card(toy, "Run")).to_contain_text("--set features.bar_s=604800")
+    press(toy, "Replay")
+    expect(card(toy, "Settings that differ")).to_contain_text("features.bar_s")
+    assert RunDir(Path("runs/daily-2")).book().features.bar_s == 604_800
 
 
 def test_a_phone_shows_the_end_of_a_long_name(toy: Page) -> None:

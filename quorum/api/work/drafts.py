@@ -249,11 +249,12 @@ class Planner:
         return data
 
     def featured(self) -> list[str]:
-        """Return the few settings that matter most: size, exits and costs, the vote, and the limits that were met."""
+        """Return the few settings that matter most: size, exits, costs, timeframe, vote, and the limits met."""
         book, models = self._base, self._draft.models
         paths = ["risk.max_exposure_pct" if book.has_portfolio else "risk.order_pct", "risk.max_position_pct"]
         paths += [] if book.has_portfolio else ["strategy.stop_atr", "strategy.target_atr"]
-        paths += ["venue.taker_bps", "instruments.0.shortable" if len(book.instruments) == 1 else "features.bar_s"]
+        paths += ["venue.taker_bps", "features.bar_s"]
+        paths += ["instruments.0.shortable"] if len(book.instruments) == 1 else []
         if (self._draft.rule or self.options.rule) == "ema_cross":
             paths += ["features.ema_fast", "features.ema_slow"]
         if book.analysts.models if models is None else models:

@@ -53,6 +53,14 @@ export function duration(seconds) {
   return shown.flatMap(([size, unit], i) => (i && size < 1 ? [] : Math.floor(size) + THIN + unit)).join(" ");
 }
 
+const TIMEFRAME_UNITS = [[2629746, "M", "month"], [604800, "W", "week"], [86400, "D", "day"], [3600, "h", "hour"], [60, "m", "minute"], [1, "s", "second"]];
+
+/** Return a bar length as traders write it, such as "4h" or "1D", or in full, such as "4 hours". */
+export function timeframe(seconds, inFull = false) {
+  const [size, letter, noun] = TIMEFRAME_UNITS.find(([each]) => seconds % each === 0) ?? TIMEFRAME_UNITS.at(-1);
+  return inFull ? plural(seconds / size, noun) : seconds / size + letter;
+}
+
 /** Turn `OrderFilled` or `flash_move` into "Order filled" or "Flash move". */
 export function words(name) {
   const lower = name.replace(/(?<=[a-z])(?=[A-Z])|_/g, " ").toLowerCase();

@@ -5,6 +5,8 @@ import * as format from "../lib/format.js";
 import { refresh } from "../lib/route.js";
 import { alarm, badge, caption, card, caveats, empty, field, name, prose, select } from "../parts/basics.js";
 
+const BAR_LENGTHS_S = [60, 300, 900, 1800, 3600, 14400, 86400, 604800];
+
 /** Return the field that an error is about, if it names one. A setting that was changed is the likelier cause. */
 export function subjectOf(sentence, known, changed) {
   const words = sentence.match(/\w+(\.\w+)*/g) ?? [];
@@ -15,7 +17,7 @@ export function subjectOf(sentence, known, changed) {
 }
 
 /** Build a labelled input, or a list if it has `choices`. It shows `error` if that is about it. */
-export function entry({ id, label, value, about, was, choices, error, onset, ...attributes }) {
+export function entry({ id, label, value, about, was, choices, spell = String, error, onset, ...attributes }) {
   const isWrong = error?.field === id;
   const oninput = ({ target }) => {
     onset(target.value);
@@ -25,11 +27,11 @@ export function entry({ id, label, value, about, was, choices, error, onset, ...
   return h("div.setting", { key: id, class: was != null && "changed" },
     h("label", { for: id }, label),
     choices
-      ? h("select", shared, choices.map((choice) => h("option", { value: choice }, choice || "not set")))
+      ? h("select", shared, choices.map((choice) => h("option", { value: choice }, spell(choice) || "not set")))
       : h("input", { ...shared, autocomplete: "off", ...attributes }),
     h("div.about", { id: `${id}-about` },
       isWrong && alarm(prose(error.sentence.replace(`, at \`${id}\``, "").replace(/^(body\.)?(name|max_usd): /, ""))),
-      about && caption(was != null && h("b", `Was ${was || "not set"}. `), prose(about)),
+      about && caption(was != null && h("b", `Was ${spell(was) || "not set"}. `), prose(about)),
     ),
   );
 }
@@ -47,9 +49,17 @@ function settingFields(options, { form, settings, error }) {
       was: id in settings ? original : null,
       choices: listed && (nullable ? ["", ...listed] : listed),
       onset: (text) => (text === original ? delete settings[id] : (settings[id] = text)),
+      ...(id === "features.bar_s" && timeframeField(original)),
     });
   }));
 }
+
+const timeframeField = (original) => ({
+  label: "Timeframe",
+  about: "Length of the bars on which the book decides. They are built from the data, so the data's bars must not be longer.",
+  choices: [...new Set([Number(original), ...BAR_LENGTHS_S])].sort((a, b) => a - b).map(String),
+  spell: (seconds) => format.timeframe(Number(seconds), true),
+});
 
 export function ruleCard(draft) {
   const { rule, rules } = draft.form.options;

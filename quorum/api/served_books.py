@@ -49,6 +49,7 @@ class RunSummary(msgspec.Struct, kw_only=True):
     interrupted: bool
     log: LogMode
     end_equity: float
+    pessimistic_return_pct: float | None = None
     caveats: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     stopped: dict[str, str | float] | None = None

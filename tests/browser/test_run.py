@@ -36,7 +36,8 @@ def money(value: object) -> str:
 
 def test_books_shows_and_finds_a_run(page: Page, run: Path) -> None:
     summary = json.loads((run / "summary.json").read_bytes())
-    expect(card(page, "Runs").locator(".gain")).to_contain_text(money(abs(summary["metrics"]["total_return_pct"])))
+    returns = summary["metrics"]["total_return_pct"], summary["pessimistic_return_pct"]
+    expect(card(page, "Runs").locator(".gain")).to_contain_text([money(abs(each)) for each in returns])
     assert_accessible(page)
     page.get_by_label("Find").press_sequentially("eth/usd")
     expect(page.get_by_text("Nothing matches.")).to_be_visible()
@@ -169,7 +170,7 @@ def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, boo
     assert_accessible(page)
 
 
-def test_a_what_if_opens_its_comparison(page: Page) -> None:
+def test_a_what_if_opens_its_comparison(page: Page, run: Path) -> None:
     visit(page, "what-if")
     page.get_by_role("combobox", name="Trade by").select_option("none")
     page.get_by_role("checkbox", name="textblob").uncheck()
@@ -186,6 +187,8 @@ def test_a_what_if_opens_its_comparison(page: Page) -> None:
     expect(card(page, "Run")).to_contain_text("=2.05")
     press(page, "Replay")
     expect(card(page, "Settings that differ").get_by_role("cell")).to_have_text(["25", "2.05"])
+    pessimistic = json.loads((run / "summary.json").read_bytes())["pessimistic_return_pct"]
+    expect(card(page, "Metrics").get_by_role("row", name="pessimistic")).to_contain_text(money(abs(pessimistic)))
     expect(card(page, "What came of it")).to_contain_text("Order filled")
     assert_accessible(page)
     press(page, "Later")

@@ -14,7 +14,7 @@ from quorum.agents.common.frame import Floats, Ints
 from quorum.api.route_helpers import Json, OrderedJson, Served, returns
 from quorum.api.routes.whatif import run_folder
 from quorum.replay.difference.changes import PARAMETER
-from quorum.reports.measures.metrics import METRICS
+from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError, NotFoundError
@@ -73,9 +73,8 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
         settings.pop(path, None)
     for path in (path for path in settings if path.startswith(PARAMETER)):
         settings[path] = [value.replace("not set", "default") for value in settings[path]]
-    metrics = [
-        MetricRow(x.name, x.label, x.unit, [y.summary.metrics.get(x.name) for y in runs]) for x in METRICS.values()
-    ]
+    values = [each.summary.shown_metrics for each in runs]
+    metrics = [MetricRow(x.name, x.label, x.unit, [y.get(x.name) for y in values]) for x in SHOWN_METRICS.values()]
     data = [(each.summary.start, each.summary.end, input_digests(each.summary)) for each in runs]
     caveats = ["The runs differ in their periods or data, which may explain a difference."] * (data[1:] != data[:-1])
     sampled, warnings = [_sampled(each, times) for each in curves], [[*unanswered(x), *x.caveats] for x in runs]

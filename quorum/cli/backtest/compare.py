@@ -115,7 +115,7 @@ def _compare_runs(a: Path, b: Path, heading: str, as_json: bool) -> None:
 def print_comparison(compared: Comparison) -> None:
     """Print the settings, the metrics, the first differences and the caveats."""
     from quorum.display.formats import MINUS, measured, number
-    from quorum.reports.measures.metrics import METRICS
+    from quorum.reports.measures.metrics import SHOWN_METRICS
 
     if compared.settings:
         print_table(("setting", "A", "B"), ((each.setting, each.a, each.b) for each in compared.settings))
@@ -123,7 +123,8 @@ def print_comparison(compared: Comparison) -> None:
         say("The books have the same settings.")
     rows = []
     for pair in compared.metrics:
-        label, unit, change = METRICS[pair.metric].label, METRICS[pair.metric].unit, pair.difference or 0
+        metric = SHOWN_METRICS[pair.metric]
+        label, unit, change = metric.label, metric.unit, pair.difference or 0
         size = f"{number(abs(change))} points" if unit == "%" else measured(abs(change), unit)
         difference = ("+" if change > 0 else MINUS) + size if change else ""
         rows.append((label, measured(pair.a, unit), measured(pair.b, unit), difference))

@@ -382,6 +382,18 @@ ACTIVITY_METRICS = (
 )
 """Measures of an `Activity`."""
 METRICS = {metric.name: metric for metric in (*CURVE_METRICS, *ACTIVITY_METRICS)}
+PESSIMISTIC = Metric(
+    "pessimistic_return_pct",
+    "With pessimistic fills",
+    "%",
+    "The total return of the same trades, if each fill that a bar leaves in doubt had got a worse price",
+    lambda _: nan,
+    "no bar left the price of a fill in doubt",
+    "the simulated exchange",
+)
+"""The simulated exchange measures this one, so it is not among `METRICS`."""
+SHOWN_METRICS = {metric.name: metric for metric in (CURVE_METRICS[0], PESSIMISTIC)} | METRICS
+"""What a reader is shown of a run: the pessimistic return always follows the total return."""
 
 
 def tables() -> str:

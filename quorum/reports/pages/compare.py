@@ -14,7 +14,7 @@ from quorum.agents.common.money import CONTEXT
 from quorum.display.formats import parse_iso
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answer_coverage import Coverage
-from quorum.reports.measures.metrics import METRICS
+from quorum.reports.measures.metrics import SHOWN_METRICS
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -96,7 +96,7 @@ class Compared(msgspec.Struct, frozen=True):
 
 def compare(a: Finished, b: Finished) -> Compared:
     """Return the differences between two runs."""
-    metrics = _metric_pairs(a.summary.metrics, b.summary.metrics)
+    metrics = _metric_pairs(a.summary.shown_metrics, b.summary.shown_metrics)
     own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
     return Compared(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
 
@@ -112,7 +112,7 @@ def setting_pairs(a: Book, b: Book) -> list[SettingPair]:
 
 def _metric_pairs(a: Values, b: Values) -> list[MetricPair]:
     """Return the metrics of two runs side by side."""
-    found = ((name, a.get(name), b.get(name)) for name in METRICS)
+    found = ((name, a.get(name), b.get(name)) for name in SHOWN_METRICS)
     return [MetricPair(name, x, y, None if x is None or y is None else round(y - x, 6)) for name, x, y in found]
 
 

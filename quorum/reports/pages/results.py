@@ -14,7 +14,7 @@ from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
 from quorum.reports.measures.equity_marks import Marks, Priced, curve_of
 from quorum.reports.measures.exposure import Exposure
-from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
+from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, PESSIMISTIC, measure
 from quorum.reports.measures.routine import by_importance
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
@@ -106,6 +106,11 @@ class Summary(Ended, kw_only=True):
     """The host's facts about the run: inputs, events, versions."""
     timing: dict[str, object]
     """Facts that depend on the machine and on when the run took place."""
+
+    @property
+    def shown_metrics(self) -> Values:
+        """The value of each of `SHOWN_METRICS`: `metrics`, and the return with pessimistic fills."""
+        return self.metrics | {PESSIMISTIC.name: self.pessimistic_return_pct}
 
 
 class Results(NamedTuple):

@@ -84,6 +84,7 @@ function columns(chosen) {
   return {
     Run: { value: (run) => bookName(run.id), left: true, show: named },
     Return: metric("total_return_pct", (x) => gain(x, format.signedPercent)),
+    "Pessimistic fills": { value: (run) => run.summary?.pessimistic_return_pct, show: (x) => gain(x, format.signedPercent) },
     Drawdown: metric("max_drawdown_pct", format.percent),
     Sharpe: metric("sharpe", (x, { summary }) =>
       [format.fixed(x), x != null && h("span.caption", ` ± ${format.fixed(summary.metrics.sharpe_standard_error)}`)]),

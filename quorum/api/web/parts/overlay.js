@@ -8,7 +8,7 @@ import { card, caveats, folded, legend, name, table } from "./basics.js";
 import { chart } from "./chart.js";
 import { server } from "./frame.js";
 
-const HEADLINE = ["total_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades"];
+const HEADLINE = ["total_return_pct", "pessimistic_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades"];
 const UNITS = { "%": format.percent, s: format.duration, count: format.count, days: (x) => format.duration(x && x * 86400) };
 let last = {};
 

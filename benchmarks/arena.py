@@ -19,9 +19,9 @@ import yaml
 
 from benchmarks.realdata import REAL_DATA
 from quorum.agents.common.frame import Floats
+from quorum.reports.luck.verdict import LEVEL
 from quorum.reports.measures.sweep_outcomes import VoteDay
 from quorum.research.arena import significance
-from quorum.research.luck.verdict import LEVEL
 
 ENTRANTS, SAMPLES = 5, 3
 VOTER = """\

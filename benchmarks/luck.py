@@ -18,9 +18,9 @@ from rich.progress import track
 from rich.table import Table
 
 from quorum.agents.common.frame import Floats
+from quorum.reports.luck.sharpe import Record, probabilistic_sharpe
+from quorum.reports.luck.verdict import LEVEL, edges_of, judge
 from quorum.reports.measures.confidence_intervals import wilson
-from quorum.research.luck.sharpe import Record, probabilistic_sharpe
-from quorum.research.luck.verdict import LEVEL, edges_of, judge
 
 YEAR, TRIALS = 365, 50
 STRENGTHS = (1.0, 2.0, 3.0, 4.0)

@@ -43,7 +43,7 @@ PAGES = {
             "Results": [
                 *_in("quorum", "Run Sweep Comparison"),
                 "quorum.research.benchmark.Benchmarked",
-                *_in("quorum.research.luck.verdict", "Verdict Figures"),
+                *_in("quorum.reports.luck.verdict", "Verdict Figures"),
             ],
             "Tables": ["quorum.Table", *_in("quorum.research.table", "Daily Returns Metrics")],
             "Errors and warnings": [

@@ -13,7 +13,7 @@ import gymnasium
 import numpy as np
 from rich.progress import track
 
-from quorum.research.bootstrap import sum_interval
+from quorum.reports.measures.bootstrap import sum_interval
 
 ENV = "quorum.gym:quorum/Trading-v0"
 FEATURES = ("move over 4 candles", "move over 24", "move over 99", "sentiment", "last action", "constant")

@@ -8,6 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from quorum.display.formats import parse_iso
+from quorum.reports.luck.choice import NO_RESULT, read_choice
+from quorum.reports.luck.verdict import Verdict
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, ranked, sweep_caveats
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
@@ -15,8 +17,6 @@ from quorum.reports.pages.sweep import outcome_columns
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, attributes
 from quorum.research.books import Location
 from quorum.research.charts import Figure, returns_chart, sweep_chart
-from quorum.research.luck.choice import NO_RESULT, read_choice
-from quorum.research.luck.verdict import Verdict
 from quorum.research.run import Run
 from quorum.research.table import Displayed, Table
 from quorum.schemas.errors import BookError

@@ -6,9 +6,9 @@ from math import sqrt
 import numpy as np
 import pytest
 
+from quorum.reports.luck import selection, sharpe
+from quorum.reports.measures.bootstrap import sum_interval
 from quorum.research import splits
-from quorum.research.bootstrap import sum_interval
-from quorum.research.luck import selection, sharpe
 from tests.tiers import sampled
 
 arch, jsharpe, stats, skfolio = (

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from quorum.reports.luck.choice import NO_RESULT
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_watch import Stop
 from quorum.reports.pages.sweep import MAX_ROWS, figure
 from quorum.research.experiments.sweep import settings_of
 from quorum.research.experiments.sweep_runner import write_sweep_page
-from quorum.research.luck.choice import NO_RESULT
 from quorum.schemas.book.parse import Scalar
 from tests.replay.fake_run import book_of
 

@@ -16,9 +16,9 @@ from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
     from quorum.replay.frictions.table import Frictions
+    from quorum.reports.luck.verdict import Verdict
     from quorum.reports.pages.attribution import Attribution
     from quorum.reports.pages.voter_earnings import VoterEarnings
-    from quorum.research.luck.verdict import Verdict
     from quorum.streams.lake.session import Session
 
 BAR_CHARS = 10
@@ -79,7 +79,7 @@ def explain(
 
     Example: quorum explain runs/btc-sweep
     """
-    from quorum.research.luck.choice import read_choice
+    from quorum.reports.luck.choice import read_choice
     from quorum.storage.rundir import BOOK
     from quorum.streams.lake.source import open_source
 
@@ -187,7 +187,7 @@ def _print_profit(found: Attribution) -> None:
 
 
 def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> None:
-    from quorum.research.luck.verdict import LIMITS, explained
+    from quorum.reports.luck.verdict import LIMITS, explained
 
     emphasize(verdict.sentence)
     say(f"Judged: {judged}")

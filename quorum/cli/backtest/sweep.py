@@ -17,8 +17,8 @@ from quorum.storage.book.overrides import check_not_varied, parse_vary
 from quorum.storage.time_span import parse_span
 
 if TYPE_CHECKING:
+    from quorum.reports.luck.verdict import Verdict
     from quorum.reports.measures.sweep_outcomes import Outcome
-    from quorum.research.luck.verdict import Verdict
 
 SHOWN = 10
 COLUMNS = ("total_return_pct", "max_drawdown_pct", "sharpe")

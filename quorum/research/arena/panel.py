@@ -8,11 +8,11 @@ from itertools import combinations
 import numpy as np
 
 from quorum.display.formats import number
+from quorum.reports.luck.verdict import LEVEL
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.arena import Likeness, SecondRound
 from quorum.research.arena import significance
 from quorum.research.arena.standings import Results
-from quorum.research.luck.verdict import LEVEL
 from quorum.schemas.book.book import Book
 from quorum.schemas.currencies import money_of
 from quorum.schemas.events.verdicts import NOTHING

@@ -13,12 +13,12 @@ from math import sqrt
 import numpy as np
 
 from quorum.agents.common.frame import Floats, Ints
+from quorum.reports.luck.selection import NOISE
+from quorum.reports.luck.sharpe import NORMAL, independent_periods
+from quorum.reports.luck.verdict import LEVEL
+from quorum.reports.measures.bootstrap import interval_of, stationary_indices
 from quorum.reports.measures.sweep_outcomes import VoteDay
 from quorum.reports.pages.arena import Figure
-from quorum.research.bootstrap import interval_of, stationary_indices
-from quorum.research.luck.selection import NOISE
-from quorum.research.luck.sharpe import NORMAL, independent_periods
-from quorum.research.luck.verdict import LEVEL
 
 MIN_DAYS = 30
 """With fewer days, a bootstrap interval is too narrow."""

@@ -8,12 +8,12 @@ from itertools import compress
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.reports.luck.verdict import LEVEL, judge
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.measures.trading_days import returns_per_year
 from quorum.reports.pages.arena import Standing
 from quorum.research.arena import significance
 from quorum.research.arena.entrants import COIN, HOLD
-from quorum.research.luck.verdict import LEVEL, judge
 from quorum.schemas.events.verdicts import NOTHING
 
 Results = Mapping[str, Sequence[Outcome]]

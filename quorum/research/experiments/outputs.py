@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from quorum.connectors.files.atomic_writes import atomic_write
 from quorum.display.formats import day
 from quorum.replay.process_pool import Pool
+from quorum.reports.luck.choice import write_choice
 from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages.figures import Trace, scatter
@@ -30,7 +31,6 @@ from quorum.research.experiments.result_store import Store
 from quorum.research.experiments.runner import Runner, progress
 from quorum.research.experiments.scoring import DRAWDOWN, winner
 from quorum.research.experiments.summary import HOW_RANKED, Summary, choice_of, summarize
-from quorum.research.luck.choice import write_choice
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.errors import BookError
 from quorum.storage.study import Study, StudyRow

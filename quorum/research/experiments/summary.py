@@ -15,6 +15,9 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats
 from quorum.display.formats import day, number, parse_iso, percent
+from quorum.reports.luck import verdict
+from quorum.reports.luck.choice import Choice, Chosen, hindsight_caveats
+from quorum.reports.luck.verdict import Verdict
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, Setting, sweep_caveats
 from quorum.reports.measures.trading_days import returns_per_year
@@ -24,9 +27,6 @@ from quorum.research.experiments.matrix_schema import Matrix
 from quorum.research.experiments.plan import Window, drawn
 from quorum.research.experiments.runner import Runner
 from quorum.research.experiments.scoring import Metrics, Score, chained, mean_of, winner
-from quorum.research.luck import verdict
-from quorum.research.luck.choice import Choice, Chosen, hindsight_caveats
-from quorum.research.luck.verdict import Verdict
 from quorum.schemas.base import NS_PER_DAY
 
 HOW_RANKED = "A candidate that failed, stopped trading early or never traded cannot win."

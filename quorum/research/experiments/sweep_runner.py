@@ -15,14 +15,14 @@ from msgspec.structs import replace
 from quorum.display.console import fetch_progress
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
+from quorum.reports.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
+from quorum.reports.luck.verdict import LIMITS, Verdict, explained
 from quorum.reports.measures.sweep_outcomes import HOW_RANKED, Outcome, Setting, ranked, sweep_caveats
 from quorum.reports.pages.run_report import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, STOPPED, figure, outcome_columns
 from quorum.reports.pages.tables import write_csv
 from quorum.research.experiments.sweep import ask_models
 from quorum.research.experiments.sweep import sweep as outcomes_of
-from quorum.research.luck.choice import CHOSEN, NO_RESULT, RETURNS, choice_of_sweep, write_choice
-from quorum.research.luck.verdict import LIMITS, Verdict, explained
 from quorum.schemas.book.book import Book
 from quorum.storage.atomic_folder import NewFolder
 from quorum.storage.book.files import build_book

@@ -14,8 +14,8 @@ import numpy as np
 from quorum.agents.common.frame import Floats
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.research.bootstrap import Resamples, interval_of
-from quorum.research.luck.sharpe import NORMAL
+from quorum.reports.luck.sharpe import NORMAL
+from quorum.reports.measures.bootstrap import Resamples, interval_of
 from quorum.research.recall.question_variants import MIN_CASES, Arm, Day, Period, Plan, utc
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.parts import SIDES

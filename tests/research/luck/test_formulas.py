@@ -5,9 +5,9 @@ from math import inf, sqrt
 import numpy as np
 import pytest
 
-from quorum.research.bootstrap import stationary_indices, sum_interval
-from quorum.research.luck import selection, sharpe
-from quorum.research.luck.sharpe import Record
+from quorum.reports.luck import selection, sharpe
+from quorum.reports.luck.sharpe import Record
+from quorum.reports.measures.bootstrap import stationary_indices, sum_interval
 
 NOISE = np.random.default_rng(1).standard_normal((400, 40))
 

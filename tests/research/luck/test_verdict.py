@@ -5,8 +5,8 @@ import pytest
 
 from benchmarks.luck import WORLDS, claims
 from quorum.agents.common.frame import Floats
+from quorum.reports.luck.verdict import judge
 from quorum.reports.measures.trading_days import changes
-from quorum.research.luck.verdict import judge
 
 
 def run(sharpe: float, days: int = 365, seed: int = 0) -> Floats:

@@ -12,8 +12,8 @@ from numpy.typing import NDArray
 
 from quorum.agents.common.accuracy import BINS
 from quorum.agents.common.frame import Floats, Ints
+from quorum.reports.measures.bootstrap import Resamples, interval_of
 from quorum.reports.measures.confidence_intervals import effective_size, wilson
-from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.learning.card import Metric
 
 SIDES = (1, 0, -1)

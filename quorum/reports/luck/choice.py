@@ -18,12 +18,12 @@ import pyarrow.parquet as pq
 from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.untrusted_paths import check_plain
+from quorum.reports.luck.verdict import Verdict, judge
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.sweep_outcomes import Outcome, ranked
 from quorum.reports.measures.trading_days import TradingDays, returns_per_year
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.results import trial_of_run
-from quorum.research.luck.verdict import Verdict, judge
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError

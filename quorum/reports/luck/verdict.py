@@ -14,10 +14,10 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import Floats
+from quorum.reports.luck import selection, sharpe
+from quorum.reports.luck.selection import NOISE
+from quorum.reports.luck.sharpe import Record
 from quorum.reports.measures.curves import above_cash
-from quorum.research.luck import selection, sharpe
-from quorum.research.luck.selection import NOISE
-from quorum.research.luck.sharpe import Record
 
 LEVEL = 0.05
 """How often luck may pass for skill."""

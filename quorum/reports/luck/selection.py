@@ -11,8 +11,8 @@ from typing import Literal
 import numpy as np
 
 from quorum.agents.common.frame import Floats
-from quorum.research.bootstrap import SAMPLES, Resamples
-from quorum.research.luck.sharpe import NORMAL
+from quorum.reports.luck.sharpe import NORMAL
+from quorum.reports.measures.bootstrap import SAMPLES, Resamples
 
 NOISE = 1e-12
 """Returns that vary by less than this are rounding errors."""

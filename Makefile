@@ -23,7 +23,7 @@ more: ## List the targets for long checks, Kafka and releases
 setup: .venv/.ready ## Build .venv from the lock (rebuilds only if the lock has changed)
 	@:
 
-# A first demo installs only the core and the web server. Other targets add the remaining extras and the tools.
+# A first demo installs no extras. Other targets add them and the tools.
 .PHONY: demo
 demo: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Replay a small synthetic market and write its report
 	@.venv/bin/quorum demo
@@ -123,10 +123,10 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym \
-	    --extra fast --extra telegram --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
-	@$(COMPILE) pyproject.toml --extra boost --extra stocks --extra news --group crosscheck --constraints requirements/dev.lock \
+	    --extra plot --extra fast --extra telegram --group dev --constraints requirements/runtime.lock --output-file requirements/dev.lock
+	@$(COMPILE) pyproject.toml --extra boost --extra plot --extra stocks --extra news --group crosscheck --constraints requirements/dev.lock \
 	    --output-file tests/crosscheck/requirements.lock
-	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
+	@$(COMPILE) pyproject.toml --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
 	@$(COMPILE) pyproject.toml --extra feeds --group build --constraints requirements/dev.lock \
 	    --output-file requirements/paper.lock
@@ -144,7 +144,7 @@ lock: .venv/.ready #: Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file benchmarks/peers/speed.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` and `telegram` (LGPL) and those for research.
-EXTRAS = --extra live --extra oauth --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib --extra news
+EXTRAS = --extra live --extra oauth --extra feeds --extra models --extra lake --extra mcp --extra ib --extra news
 
 # One version of a package for every Python and system, so that a replay computes with the same code everywhere.
 COMPILE = .venv/bin/uv pip compile $(if $(UPGRADE),--upgrade) --quiet --no-header --universal \

@@ -26,6 +26,7 @@ nav:
   - Home: index.md
   - Tutorial: tutorials/first-backtest.md
   - How-to guides:
+      - guides/install.md
       - Backtest:
           - guides/books.md
           - guides/strategies.md
@@ -104,6 +105,7 @@ nav:
           - runbook/budget.md
   - Reference:
       - reference/glossary.md
+      - reference/limits.md
       - reference/commands.md
       - reference/settings.md
       - reference/events.md

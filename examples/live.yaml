@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../docs/book.schema.json
-# A show for the local test venue, which plays a fast market with headlines. Run it: make live
+# A show for the local test venue, which plays a fast market with headlines. Run it: quorum paper examples/live.yaml
 name: live
 currency: USDT
 cash: 100000

@@ -1,119 +1,82 @@
-"""Every example of the README and the tutorial works as written, in a new clone with only what `make demo` installs."""
+"""Every example of the README works as written: installed from a wheel with uv, in an empty folder, and not as root."""
 
 from __future__ import annotations
 
-import json
 import os
 import re
-import shutil
 import subprocess
 import sys
 import urllib.request
+from collections.abc import Iterator
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
-import yaml
 
 from deploy.kafka.broker import free_port
-from tests.architecture.tree import ROOT, tracked_files
-from tests.connectors.models.servers import VOTE, ChatWire, MessagesWire, serving
+from tests.architecture.tree import ROOT
+from tests.installed import BLOCK, HINT, User, copy_of_the_clone, new_user
 from tests.patience import wait_for
 
 pytestmark = pytest.mark.slow
 
-BLOCK = re.compile(r"(?:`([^`\n]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
-"""A fenced block with its language, and the file name that precedes it, if any."""
-SET_UP = ("make demo", "make live", "make test", ". .venv/bin/activate")
-"""The fixture has run the first, the last test runs the second, this suite is the third, and shells run the fourth."""
-DOWNLOADED = "nvda.yaml"
-"""This book needs the internet. tests/cli/test_ticker.py runs its commands against local servers."""
+README = (ROOT / "README.md").read_text("utf-8")
+LINES = [line for _, language, code in BLOCK.findall(README) if language == "sh" for line in code.splitlines()]
+SET_UP = ("uv tool install .", "make test")
+"""The fixture has run the first, and this suite is the second."""
+TICKER, PAPER = "nvda.yaml", "quorum paper"
+"""The lines with these words have tests of their own."""
 
 
 @pytest.fixture(scope="module")
-def clone(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    root = tmp_path_factory.mktemp("clone")
-    for path in [*tracked_files(), *filter(Path.is_symlink, (ROOT / "quorum").iterdir())]:
-        copy = root / path.relative_to(ROOT)
-        copy.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(path, copy, follow_symlinks=False)
-    pins = re.findall(r"^[\w.-]+==[^\s;]+", (ROOT / "requirements" / "dev.lock").read_text("utf-8"), re.MULTILINE)
-    (root / "pins.txt").write_text("\n".join(pins), "utf-8")
-    made = subprocess.run(
-        ["make", "demo"], cwd=root, env=environment(root), capture_output=True, text=True, check=False
-    )
-    assert made.returncode == 0, made.stderr
-    return root
+def user() -> Iterator[User]:
+    with new_user() as user:
+        user.install_as_tool()
+        yield user
 
 
-def environment(clone: Path) -> dict[str, str]:
-    kept = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "PYTHON", "NUMBA_"))}
-    keys = dict.fromkeys(("ANTHROPIC_API_KEY", "OPENAI_API_KEY"), "not-a-key")
-    return kept | keys | {"PYTHON": sys.executable, "PIP_CONSTRAINT": str(clone / "pins.txt")}
-
-
-def shell(clone: Path, line: str) -> subprocess.Popen[str]:
-    command = ["sh", "-c", f". .venv/bin/activate && exec {line}"]
-    pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    return subprocess.Popen(command, cwd=clone, env=environment(clone), text=True, **pipes)  # type: ignore[call-overload,no-any-return]
-
-
-def follow(clone: Path, page: str) -> dict[str, str]:
-    """Save a page's files, run its commands in order, and return the output of each."""
-    text, printed = (ROOT / page).read_text("utf-8"), {}
-    assert not re.search(r"\n\n {4}\S", BLOCK.sub("", text)), "an indented example would not be run; fence it"
-    for name, language, code in BLOCK.findall(text):
+def test_the_examples_and_the_page_need_no_extra(user: User) -> None:
+    assert not re.search(r"\n\n {4}\S", BLOCK.sub("", README)), "an indented example would not be run; fence it"
+    folder = user.empty_folder()
+    for name, language, code in BLOCK.findall(README):
         if language != "sh":
-            (clone / name).write_text(code, "utf-8")
-            continue
-        for line in code.splitlines():
-            if not line.startswith(SET_UP) and DOWNLOADED not in line:
-                process = shell(clone, line)
-                printed[line], _ = process.communicate()
-                assert process.returncode == 0, f"{line}\n{printed[line]}"
-    assert [path for path in re.findall(r"`(runs/[^`]+)`", text) if not (clone / path).exists()] == []
-    return printed
-
-
-def test_the_tutorial(clone: Path) -> None:
-    assert len(follow(clone, "docs/tutorials/first-backtest.md")) > 5
-    orders = clone / "runs" / "first" / "log" / "orders.jsonl"
-    orders.write_text(orders.read_text().replace('"quantity":"', '"quantity":"1', 1))
-    assert "orders.jsonl" in shell(clone, "quorum audit runs/first").communicate()[0]
-    shutil.rmtree(clone / "runs")
-
-
-def test_the_readme(clone: Path) -> None:
-    book = yaml.safe_load((ROOT / "examples" / "vote.yaml").read_text("utf-8"))
-    with serving() as claude, serving() as gpt:
-        for name, server, wire in (("claude", claude, MessagesWire()), ("gpt", gpt, ChatWire())):
-            server.plays([wire.votes(json.dumps(VOTE | {"stop_price": None, "target_price": None}))])
-            book["models"][name]["endpoint"] = wire.endpoint(server)
-        (clone / "examples" / "vote.yaml").write_text(yaml.safe_dump(book), "utf-8")
-        printed = follow(clone, "README.md")
-    assert len(claude.requests) == len(gpt.requests) > 0
+            user.save(folder / name, code)
+    lines = [line for line in LINES if not line.startswith((*SET_UP, PAPER)) and TICKER not in line]
+    printed = {line: user.run(line, folder) for line in lines}
     assert any("place " in output for line, output in printed.items() if "consume_orders" in line)
-    for run in ("rsi", "vote"):
-        assert "OrderRequested" in (clone / "runs" / run / "log" / "orders.jsonl").read_text()
 
     port = free_port()
-    with shell(clone, f"quorum serve runs --port {port}") as server_process:
-        try:
-            wait_for(lambda: answers(port) or server_process.poll() is not None)
-            assert answers(port)
-        finally:
-            server_process.terminate()
+    with user.start(f"quorum serve --port {port}", folder) as server:
+        wait_for(lambda: answers(port) or server.poll() is not None)
+        assert answers(port)
 
 
-def test_make_live_trades(clone: Path) -> None:
-    """It comes last, because it installs the extra `feeds`."""
-    with shell(clone, "make live") as process:
+def test_a_ticker_names_all_its_extras_at_once(user: User) -> None:
+    """The download needs the internet, so tests/cli/test_ticker.py runs it against local servers."""
+    keys = dict.fromkeys(("ANTHROPIC_API_KEY", "GEMINI_API_KEY"), "not-a-key")
+    code, output = user.attempt(next(line for line in LINES if TICKER in line), user.empty_folder(), keys)
+    assert (code, output.split()[-1]) == (2, '"quorum-trading[models,news,stocks]"')
+
+
+def test_paper_trades_after_the_installation_that_it_asks_for(user: User) -> None:
+    """It comes after the tests that must do without extras."""
+    folder, line = user.empty_folder(), next(line for line in LINES if line.startswith(PAPER))
+    user.run("quorum examples", folder)
+    hint = HINT.search(user.attempt(line, folder)[1])
+    assert hint
+    user.run(hint[1], folder)
+    with user.start(f"{line.partition('#')[0]} --yes", folder) as process:
         assert process.stdout is not None
         printed = list(takewhile(lambda line: " Bought " not in line and " Sold " not in line, process.stdout))
-        is_running = process.poll() is None
-        process.terminate()  # make passes it on
-        process.communicate()
-    assert is_running, "".join(printed)
+        assert process.poll() is None, "".join(printed)
+
+
+@pytest.mark.nightly
+def test_make_demo_works_in_a_new_clone(tmp_path: Path) -> None:
+    kept = {name: value for name, value in os.environ.items() if not name.startswith(("MAKE", "PYTHON"))}
+    clone = copy_of_the_clone(tmp_path)
+    subprocess.run(["make", "demo"], cwd=clone, env=kept | {"PYTHON": sys.executable}, check=True)
+    assert (clone / "out" / "demo" / "run" / "report.html").is_file()
 
 
 def answers(port: int) -> bool:

@@ -9,7 +9,6 @@ from html import escape
 from typing import Any
 
 import numpy as np
-from plotly import graph_objects
 
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.curves import drawdowns
@@ -17,7 +16,7 @@ from quorum.reports.measures.sweep_outcomes import Outcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.script_bundle import WEB
-from quorum.research.table import Table
+from quorum.research.table import Table, optional_module
 from quorum.schemas.events.decisions import BreakerTripped
 
 MAX_POINTS = 5_000
@@ -32,7 +31,7 @@ BREAKER_SYMBOLS = {"alert": "diamond-open", "ask": "diamond", "stop": "square-op
 Point = tuple[int, float, str]
 """Time in ns, value, and the text under the pointer."""
 Figure = Any
-"""A `plotly.graph_objects.Figure`. Naming the class here would load it for every replay."""
+"""A `plotly.graph_objects.Figure`. plotly comes with the extra `plot`, so it is imported only to draw."""
 
 
 def run_chart(results: Results, instrument: str) -> Figure:
@@ -112,7 +111,8 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
 
 
 def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:
-    return graph_objects.Figure(_colored({"data": traces, "layout": layout | {"template": "plotly_white"}}, palette()))
+    figure = _colored({"data": traces, "layout": layout | {"template": "plotly_white"}}, palette())
+    return optional_module("plotly", extra="plot").graph_objects.Figure(figure)
 
 
 def palette() -> dict[str, str]:

@@ -243,7 +243,7 @@ class Run(Displayed):
             instrument: Id of the instrument whose trades are drawn. Default: the run's first instrument.
 
         Returns:
-            A plotly figure.
+            A plotly figure. This needs the extra `plot`.
 
         Raises:
             BookError: The run has no such instrument.

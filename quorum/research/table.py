@@ -13,6 +13,7 @@ import numpy as np
 import pyarrow as pa
 
 from quorum.agents.common.frame import Ints
+from quorum.connectors.extras import not_installed
 from quorum.display.formats import NOTHING, price
 from quorum.display.output import visible
 from quorum.reports.explain.evidence import shorten
@@ -61,7 +62,7 @@ class Table:
         Raises:
             ModuleNotFoundError: pandas is not installed.
         """
-        _optional("pandas")
+        optional_module("pandas")
         return self._arrow.to_pandas(**options)
 
     def to_polars(self) -> Any:
@@ -73,7 +74,7 @@ class Table:
         Raises:
             ModuleNotFoundError: Polars is not installed.
         """
-        return _optional("polars").DataFrame(self._arrow)
+        return optional_module("polars").DataFrame(self._arrow)
 
     def __arrow_c_stream__(self, requested_schema: object = None) -> object:
         return self._arrow.__arrow_c_stream__(requested_schema)
@@ -198,13 +199,14 @@ def _wrapped(result: object) -> object:
     return Table(result) if isinstance(result, pa.Table) else result
 
 
-def _optional(name: str) -> ModuleType:
+def optional_module(name: str, extra: str = "") -> ModuleType:
+    """Import a library that is installed separately, or with an extra. The error for a missing one says how."""
     try:
         return import_module(name)
     except ModuleNotFoundError as error:
         if error.name != name:
             raise
-        raise ModuleNotFoundError(f"{name} is not installed; run pip install {name}", name=name) from None
+        raise ModuleNotFoundError(not_installed(name, extra), name=name) from None
 
 
 def _cell(value: pa.Scalar) -> str:

@@ -159,8 +159,8 @@ class Cluster:
                 raise KafkaError(refusal) from None
             reason = self._errors[0] if self._errors else error.args[0].str()  # the first explains more than the last
             raise KafkaError(
-                f"no Kafka broker answers at {self._kafka.bootstrap} ({reason}); start one (`make kafka`), or check "
-                "QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
+                f"no Kafka broker answers at {self._kafka.bootstrap} ({reason}); start one (docs/tutorials/kafka.md), "
+                "or check QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
             ) from None
 
     def missing(self, existing: Container[str]) -> list[Topic]:

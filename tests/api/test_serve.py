@@ -29,8 +29,8 @@ def _tokens(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-def test_serves_a_run_with_only_the_web_extra_and_stops_with_a_stream_open(run: Path) -> None:
-    missing = dict.fromkeys(module for module, extra in EXTRAS.items() if extra != "web")
+def test_serves_a_run_with_no_extra_and_stops_with_a_stream_open(run: Path) -> None:
+    missing = dict.fromkeys(EXTRAS)
     program = f"import sys; sys.modules.update({missing}); from quorum.cli.main import run; run()"
     command = [sys.executable, "-c", program, "serve", str(run.parent), "--port", "0"]
     terminal, out = pty.openpty()

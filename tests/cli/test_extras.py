@@ -11,7 +11,9 @@ from pathlib import Path
 import pytest
 
 from quorum.cli.main import EXTRAS
+from quorum.connectors.extras import install_command
 from quorum.streams.embedded.store import books_folder
+from tests.cli.commands import quorum
 
 ROOT = Path(__file__).parents[2]
 RUN = "import sys; sys.modules[{module!r}] = None; from quorum.cli.main import run; run()"
@@ -42,3 +44,28 @@ def test_core_dependencies_contain_no_extra() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
     core = {re.split("[>=]", each)[0].replace("-", "_").lower() for each in project["dependencies"]}
     assert core.isdisjoint(EXTRAS)
+
+
+@pytest.mark.parametrize(
+    ("settings", "installer"),
+    [("home = /usr\nuv = 0.9.0\n", "uv pip install --python {}"), ("home = /usr\n", "pip --python {} install")],
+)
+def test_an_environment_without_pip_gets_a_command_of_another_installer(
+    settings: str, installer: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "pyvenv.cfg").write_text(settings)
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(sys, "executable", "/my tools/python")
+    monkeypatch.setitem(sys.modules, "pip", None)
+    assert install_command("pandas") == installer.format('"/my tools/python"') + " pandas"
+
+
+def test_a_strategy_that_imports_a_missing_library_is_told_where_to_install_it(tmp_path: Path) -> None:
+    (tmp_path / "mine.py").write_text("import no_such_library\n")
+    assert install_command("ITS_PACKAGE") in quorum("strategy", "check", tmp_path / "mine.py").err
+
+
+def test_the_guide_lists_every_extra() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text("utf-8"))["project"]
+    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "docs/guides/install.md").read_text("utf-8"), re.MULTILINE)
+    assert set(re.findall(r"\w+", " ".join(rows))) == project["optional-dependencies"].keys()

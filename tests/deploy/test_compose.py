@@ -13,6 +13,7 @@ import yaml
 from quorum.connectors.feeds.from_instruments import implied_feeds, unfed
 from quorum.connectors.feeds.settings import load_feeds
 from quorum.connectors.keys import DEFAULT_VARIABLES, MODEL_SERVICES
+from quorum.runtime.bundled import FOLDERS
 from quorum.storage.book.files import load_book
 from quorum.streams.live import ROLES
 from quorum.streams.monitoring.metrics import REGISTRY
@@ -126,4 +127,4 @@ def test_the_dashboard_uses_only_existing_metrics() -> None:
 
 def test_the_docker_image_contains_every_package() -> None:
     patterns = (ROOT / ".dockerignore").read_text("utf-8").split()
-    assert {f"!{name}" for name in ("quorum", *linked())} <= set(patterns)
+    assert {f"!{name}" for name in ("quorum", *linked(), *FOLDERS)} <= set(patterns)

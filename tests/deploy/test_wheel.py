@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from quorum.runtime.bundled import FOLDERS, IN_PACKAGE
 from tests.architecture.tree import ROOT, linked, tracked_files
 
 pytestmark = pytest.mark.slow
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.slow
 
 def shipped() -> list[str]:
     """Return the tracked files that belong in the wheel, relative to the repository."""
-    folders = {"quorum", *linked()}
+    folders = {"quorum", *linked(), *FOLDERS}
     return [name.as_posix() for path in tracked_files() if (name := path.relative_to(ROOT)).parts[0] in folders]
 
 
@@ -34,6 +35,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
         (source / "quorum" / name).write_text(f"../{name}", "utf-8")  # what git makes of a link on Windows
     (source / "quorum" / "cli" / "book" / "__pycache__").mkdir()
     (source / "quorum" / "cli" / "book" / "__pycache__" / "kernel.nbi").touch()
+    (source / "examples" / "runs").mkdir()
+    for name in ("runs/summary.json", ".env"):  # what trying the examples leaves in a clone
+        (source / "examples" / name).touch()
     build = [sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--no-build-isolation", "--no-index"]
     subprocess.run(
         [*build, "--wheel-dir", str(source / "dist"), str(source)],
@@ -55,7 +59,8 @@ def test_the_wheel_installs_only_the_quorum_package(site: Path) -> None:
 def test_the_wheel_contains_exactly_the_tracked_package_files(site: Path) -> None:
     files = [path for path in (site / "quorum").rglob("*") if path.is_file() and path.suffix != ".pyc"]
     installed = {path.relative_to(site / "quorum").as_posix() for path in files}
-    assert installed == {name.removeprefix("quorum/") for name in shipped()}
+    expected = {f"{IN_PACKAGE}/{name}" if name.startswith(FOLDERS) else name for name in shipped()}
+    assert installed == {name.removeprefix("quorum/") for name in expected}
 
 
 def test_the_installed_package_works_beside_a_foreign_agents_package(site: Path, tmp_path: Path) -> None:

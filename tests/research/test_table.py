@@ -25,5 +25,5 @@ def test_selected_and_pickled_tables_are_still_tables() -> None:
 @pytest.mark.parametrize("library", ["pandas", "polars"])
 def test_a_missing_library_is_named(library: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, library, None)
-    with pytest.raises(ModuleNotFoundError, match=f"run pip install {library}"):
+    with pytest.raises(ModuleNotFoundError, match=f" pip install .*{library}$"):
         getattr(TABLE, f"to_{library}")()

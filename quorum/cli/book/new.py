@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -13,6 +14,7 @@ import typer
 
 from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
 from quorum.cli.printing import say, tell
+from quorum.schemas.errors import QuorumError
 
 _NO_SHORTS = (
     "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
@@ -114,10 +116,11 @@ def new(
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     if ticker:
-        from quorum.cli.book.ticker import Request, write_ticker_book
-
         refuse_options(ctx, "--ticker", "instrument", "mode", "rule", "archive", "full", "like", "overrides")
-        write_ticker_book(book, name, Request(ticker, called, model or [], news or [], start, end), force=force)
+        with _naming_the_tickers_extras():
+            from quorum.cli.book.ticker import Request, write_ticker_book
+
+            write_ticker_book(book, name, Request(ticker, called, model or [], news or [], start, end), force=force)
         return
     refuse_options(ctx, "a book without --ticker", "model", "start", "end", "news", "called")
     if like:
@@ -139,6 +142,17 @@ def new(
     say(*(f"{path}" for path in files))
     if built and not built.has_portfolio and not all(each.shortable for each in built.instruments if each.traded):
         tell(_NO_SHORTS.format(file=list(files)[-1]))
+
+
+@contextmanager
+def _naming_the_tickers_extras() -> Iterator[None]:
+    """If a module is missing, name all three extras, so that the user does not have to find them one by one."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        from quorum.connectors.extras import not_installed
+
+        raise QuorumError(not_installed(str(error.name).partition(".")[0], "models,news,stocks")) from None
 
 
 def _own_folders(file: Path) -> Iterator[Path]:

@@ -123,7 +123,7 @@ def _require_extra() -> None:
 
     from quorum.connectors.extras import not_installed
 
-    for module in ("ccxt", "aiohttp", "prometheus_client", "fastapi", "uvicorn"):
+    for module in ("ccxt", "aiohttp", "prometheus_client"):
         if find_spec(module) is None:
             raise QuorumError(not_installed(module, "feeds"))
 

@@ -17,7 +17,6 @@ from hashlib import sha256
 from itertools import chain
 from pathlib import Path
 from pickle import UnpicklingError
-from pkgutil import get_data
 from typing import Any
 
 import msgspec
@@ -50,6 +49,8 @@ from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import TRIPS
 
 TEMPLATES = Path(__file__).parent / "templates"
+PLOTLY = Path(__file__).parent / "vendor" / "plotly" / "plotly-cartesian.min.js"
+"""The part of plotly.js that draws lines, bars and heat maps."""
 SCRIPTS_PLACE = Markup("<scripts>")
 """Placeholder for megabytes of script until the page is bytes. Outside text is escaped, so it cannot contain this."""
 ORDERS_EXPLAINED = 4
@@ -93,7 +94,8 @@ def write_report(results: Results, rebalances: Rebalances, attribution: Attribut
 
 def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
     """Write a page from `name`.html and `name`.js, or another page's script, which draws `chart` with plotly."""
-    _write(name, path, chart, context, _plotly(), (TEMPLATES / f"{script_of or name}.js").read_text("utf-8").encode())
+    script = (TEMPLATES / f"{script_of or name}.js").read_text("utf-8").encode()
+    _write(name, path, chart, context, PLOTLY.read_bytes(), script)
 
 
 def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], *scripts: bytes) -> None:
@@ -189,14 +191,6 @@ class CompiledTemplates(FileSystemBytecodeCache):
 def script_json(value: object) -> bytes:
     """Encode data for a `<script type="application/json">`, so that nothing in it can close or open an element."""
     return msgspec.json.encode(value).replace(b"<", rb"\u003c")
-
-
-def _plotly() -> bytes:
-    """Return plotly.js with the line endings that a browser hashes."""
-    script = get_data("plotly", "package_data/plotly.min.js")
-    if script is None:
-        raise FileNotFoundError("plotly.min.js")
-    return script.replace(b"\r\n", b"\n")
 
 
 def _policy(*scripts: bytes) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from quorum.connectors.extras import install_command
 from quorum.schemas.errors import BookError
 from quorum.strategies.columns.definition import MISSING, ColumnsDefinition
 from quorum.strategies.columns.rows import Table
@@ -32,8 +33,8 @@ def library_of(definition: ColumnsDefinition) -> Any:
         return import_module(definition.frame)
     except ImportError:
         raise BookError(
-            f"{definition.name} takes a frame of {definition.frame}; run `pip install {definition.frame}`, or mark it"
-            ' with @columns(frame="numpy")'
+            f"{definition.name} takes a frame of {definition.frame}; run `{install_command(definition.frame)}`, or mark"
+            ' it with @columns(frame="numpy")'
         ) from None
 
 

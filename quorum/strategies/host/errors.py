@@ -9,6 +9,7 @@ from traceback import format_exception, walk_tb
 from types import FrameType
 
 from quorum.connectors.environment import VARIABLES
+from quorum.connectors.extras import install_command
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.fields import as_name
 
@@ -92,4 +93,6 @@ def as_book_error(file: str) -> Iterator[None]:
     except QuorumError:
         raise
     except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever the file raises
-        raise BookError(f"{file}: {described(error)}") from None
+        is_missing = isinstance(error, ModuleNotFoundError)
+        advice = f"; if it is a library, run {install_command('ITS_PACKAGE')}" if is_missing else ""
+        raise BookError(f"{file}: {described(error)}{advice}") from None

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from importlib.util import find_spec
 from select import select
 from socket import socket
 from typing import NamedTuple
@@ -163,5 +162,5 @@ class Pushes:
 
 
 def pushes_at(exchange: str, engine: Engine) -> Pushes | None:
-    """Return an exchange's WebSocket, or None if it is not simulated or the extra `web` is missing."""
-    return Pushes(engine, STREAMS[exchange]) if exchange in STREAMS and find_spec("websockets") else None
+    """Return an exchange's WebSocket, or None if it is not simulated."""
+    return Pushes(engine, STREAMS[exchange]) if exchange in STREAMS else None

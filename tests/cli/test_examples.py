@@ -1,0 +1,25 @@
+"""`quorum examples` writes the bundled files, and never changes one that exists."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.cli.commands import ROOT, quorum
+
+
+def test_the_docs_are_written_only_on_request(tmp_path: Path) -> None:
+    assert quorum("examples", "--into", tmp_path).code == 0
+    assert [each.name for each in tmp_path.iterdir()] == ["examples"]
+    assert quorum("examples", "--into", tmp_path, "--docs").code == 0
+    for name in ("examples/btc.yaml", "examples/node/.npmrc", "docs/guides/data.md"):
+        assert (tmp_path / name).read_bytes() == (ROOT / name).read_bytes()
+
+
+def test_an_edited_file_is_kept_a_link_is_not_followed_and_a_deleted_file_comes_back(tmp_path: Path) -> None:
+    edited, link, deleted = (tmp_path / "examples" / name for name in ("btc.yaml", "pair.yaml", "vote.yaml"))
+    edited.parent.mkdir()
+    edited.write_text("mine")
+    link.symlink_to(tmp_path / "elsewhere")
+    ended = quorum("examples", "--into", tmp_path)
+    assert (ended.code, edited.read_text(), link.exists(), deleted.exists()) == (0, "mine", False, True)
+    assert [line.split()[1] for line in ended.err.splitlines()] == [str(edited), str(link)]

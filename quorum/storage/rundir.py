@@ -19,9 +19,9 @@ import msgspec
 
 from quorum.connectors.files.size_limits import file_lines
 from quorum.connectors.files.untrusted_paths import check_plain
-from quorum.schemas.base import Event, derived_id
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
-from quorum.schemas.codec import MAX_RECORD_BYTES, UNREADABLE
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.atomic_folder import WRITING, NewFolder, is_failed_write
 from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
@@ -53,9 +53,6 @@ EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
 FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
 """Files that are computed from a completed run."""
-
-EARLIER_CORE = "Quorum 0.2.0 at commit ef458baf"
-"""The last version that ran strategies inside the desk, and so journaled no targets."""
 
 _TYPE = b'{"type":"'
 
@@ -105,22 +102,11 @@ class RunDir:
 
     def book(self) -> Book:
         """Return the book that the run traded."""
-        if self._is_of_earlier_core():
-            raise ArchiveError(f"{self.root}: has an older log, which {EARLIER_CORE} reads; replay the book again")
         path = self.root / BOOK
         try:
             return decode_book(path.read_bytes())
         except (OSError, *UNREADABLE) as error:
             raise ArchiveError(f"{path}: not a valid book: {error}") from None
-
-    def _is_of_earlier_core(self) -> bool:
-        """Return whether the first event of the accounts has an id as that version derived them."""
-        try:
-            with (self.root / LOG / "portfolio.jsonl").open("rb") as file:
-                first = msgspec.json.decode(file.readline(MAX_RECORD_BYTES), type=dict)
-        except (OSError, *UNREADABLE):
-            return False
-        return bool(first.get("id") == derived_id(str(first.get("cause")), f"{first.get('book')}/portfolio", 0))
 
     def log_mode(self) -> LogMode:
         """Return how much the run logged, judging by the log's files.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterable
 from decimal import Decimal
 from itertools import accumulate
@@ -16,7 +15,7 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.replay.audit.live import read_journal
 from quorum.replay.audit.run import audit
-from quorum.schemas.base import NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
@@ -24,7 +23,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.targets import EntryChecked, HaltRequested, Leg, Target, TargetsStated
 from quorum.storage.book.files import load_book
 from quorum.storage.log import JOURNAL, FileLog
-from quorum.storage.rundir import BOOK, EARLIER_CORE, RunDir
+from quorum.storage.rundir import BOOK, RunDir
 from quorum.streams.desk.bookhost import BookHost
 from tests.agents.builders import at, bar
 from tests.cli.commands import quorum, refusal
@@ -206,12 +205,3 @@ def test_only_an_outsiders_targets_are_reused(tmp_path: Path, topic: str, late_s
     assert [each.quantity for each in RunDir(smaller).events(JOURNAL, OrderFilled)] == [Decimal(4)] * 2
     assert not quorum("replay", run, "--rule", tmp_path / "rule.py", "--out", tmp_path / "own").code
     assert not [*RunDir(tmp_path / "own").events(JOURNAL, OrderFilled)]
-
-
-@pytest.mark.parametrize("command", ["audit", "replay", "explain"])
-def test_a_log_of_the_earlier_core_gets_one_sentence(tmp_path: Path, command: str) -> None:
-    accounts = traded(book_with(tmp_path, STEADY)) / "log" / "portfolio.jsonl"
-    first = json.loads(accounts.read_text().partition("\n")[0])
-    earlier_id = derived_id(first["cause"], f"{first['book']}/portfolio", 0)
-    accounts.write_text(accounts.read_text().replace(first["id"], earlier_id))
-    assert EARLIER_CORE in refusal(command, tmp_path / "run")

@@ -19,8 +19,6 @@ from tests.tiers import sampled
 from tests.upgrades.compatibility import incompatibilities
 from tests.upgrades.recordings import RECORDED, ROOT, Recording, released
 
-UNPUBLISHED = "0.1.0"
-"""No later version reads its logs."""
 PLANTED = {
     "a field of the desk's state is renamed": (
         "agents/common/position.py",
@@ -59,9 +57,7 @@ for finding in incompatibilities(Recording(sys.argv[2], pathlib.Path("recording"
 
 def test_every_release_in_the_changelog_has_a_recording() -> None:
     versions = released((ROOT / "CHANGELOG.md").read_text("utf-8"))
-    assert sorted(set(versions) - {UNPUBLISHED}) == RECORDED, (
-        "record a release with `python -m tests.upgrades.record COMMIT`"
-    )
+    assert sorted(versions) == RECORDED, "record a release with `python -m tests.upgrades.record COMMIT`"
 
 
 def test_only_headings_with_a_version_are_releases() -> None:

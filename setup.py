@@ -20,7 +20,7 @@ class Build(build_py):
             self.add_commit()
 
     def add_bundled_folders(self) -> None:
-        """Copy the folders that `quorum examples` writes out."""
+        """Copy the folders that `quorum new examples` writes out."""
         bundled = runpy.run_path("quorum/runtime/bundled.py")
         root = Path(self.build_lib, "quorum", bundled["IN_PACKAGE"])
         shutil.rmtree(root, ignore_errors=True)  # an earlier build may have left files that are gone since

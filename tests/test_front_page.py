@@ -61,7 +61,7 @@ def test_a_ticker_names_all_its_extras_at_once(user: User) -> None:
 def test_paper_trades_after_the_installation_that_it_asks_for(user: User) -> None:
     """It comes after the tests that must do without extras."""
     folder, line = user.empty_folder(), next(line for line in LINES if line.startswith(PAPER))
-    user.run("quorum examples", folder)
+    user.run("quorum new examples", folder)
     hint = HINT.search(user.attempt(line, folder)[1])
     assert hint
     user.run(hint[1], folder)

@@ -6,11 +6,13 @@ They come from other trading tools, from habit, and from tasks that are an optio
 from __future__ import annotations
 
 _NAMES_BY_ADVICE = {
-    "use `quorum --help`, or add --help to a command": "help, commands, docs",
+    "use `quorum --help`, or add --help to a command": "help, commands",
+    "use `quorum new docs`, which writes them into docs/": "docs",
     "use `quorum --version`": "version",
     "use `quorum --install-completion`": "completion, completions",
     # Backtest
-    "use `quorum demo`": "example, quickstart, tutorial",
+    "use `quorum demo`": "quickstart, tutorial",
+    "use `quorum new examples`": "example, examples",
     "use `quorum new BOOK.yaml`": "init, create, config, new-config, create-userdir, books new",
     "use `quorum new FILE.py --rule NAME`": "strategy new, new-strategy",
     "use `quorum replay BOOK.yaml`": "backtesting, simulate",

@@ -39,8 +39,7 @@ class Entry(NamedTuple):
 PANELS = {
     "Backtest": {
         "demo": Entry("backtest.demo:demo", "Backtest a synthetic market with news. Needs no data or key."),
-        "examples": Entry("examples:examples", "Write sample data, books and programs into examples/."),
-        "new": Entry("book.new:new", "Write a starter book or strategy file."),
+        "new": Entry("book.new:new", "Write a starter book, a strategy file, or the examples."),
         "replay": Entry("backtest.replay:replay", "Backtest a book, or repeat a run with a change (alias: backtest)."),
         "sweep": Entry("backtest.sweep:sweep", "Backtest many settings, and compare the results."),
         "compare": Entry("backtest.compare:compare", "Compare a run with another, or a live run with its backtest."),

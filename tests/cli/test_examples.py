@@ -1,4 +1,4 @@
-"""`quorum examples` writes the bundled files, and never changes one that exists."""
+"""`quorum new examples` writes the bundled files, and never changes one that exists."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from pathlib import Path
 from tests.cli.commands import ROOT, quorum
 
 
-def test_the_docs_are_written_only_on_request(tmp_path: Path) -> None:
-    assert quorum("examples", "--into", tmp_path).code == 0
+def test_each_folder_is_written_on_its_own(tmp_path: Path) -> None:
+    assert quorum("new", tmp_path / "examples").code == 0
     assert [each.name for each in tmp_path.iterdir()] == ["examples"]
-    assert quorum("examples", "--into", tmp_path, "--docs").code == 0
+    assert quorum("new", tmp_path / "docs").code == 0
     for name in ("examples/btc.yaml", "examples/node/.npmrc", "docs/guides/data.md"):
         assert (tmp_path / name).read_bytes() == (ROOT / name).read_bytes()
 
@@ -20,6 +20,6 @@ def test_an_edited_file_is_kept_a_link_is_not_followed_and_a_deleted_file_comes_
     edited.parent.mkdir()
     edited.write_text("mine")
     link.symlink_to(tmp_path / "elsewhere")
-    ended = quorum("examples", "--into", tmp_path)
+    ended = quorum("new", edited.parent)
     assert (ended.code, edited.read_text(), link.exists(), deleted.exists()) == (0, "mine", False, True)
     assert [line.split()[1] for line in ended.err.splitlines()] == [str(edited), str(link)]

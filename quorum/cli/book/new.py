@@ -14,6 +14,7 @@ import typer
 
 from quorum.cli.options import MODEL_FORMS, Overrides, refuse_options
 from quorum.cli.printing import say, tell
+from quorum.runtime.bundled import FOLDERS
 from quorum.schemas.errors import QuorumError
 
 _NO_SHORTS = (
@@ -24,7 +25,7 @@ _NO_SHORTS = (
 
 def new(
     ctx: typer.Context,
-    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py", help="File to write.")],
+    book: Annotated[Path, typer.Argument(metavar="BOOK.yaml|FILE.py|examples|docs", help="What to write.")],
     ticker: Annotated[
         str, typer.Option(help="Download data for this stock or coin, such as NVDA, BTC or SOL/USDT@binance.")
     ] = "",
@@ -99,7 +100,19 @@ def new(
     If the name ends in .py, the command writes a strategy file instead, as a copy of --rule (default: rsi_reversion).
 
     Example: quorum new mine.py --rule rsi_reversion
+
+    The name `examples` writes a folder of sample data, books and programs, and the name `docs` writes the
+    documentation. Files that already exist there are kept.
+
+    Example: quorum new examples
     """
+    if book.name in FOLDERS:
+        from quorum.cli.book.examples import write_bundled
+
+        refuse_options(ctx, f"`quorum new {book.name}`", *ctx.params.keys() - {"book"})
+        write_bundled(book)
+        return
+
     from quorum.connectors.files.consent import claiming
     from quorum.connectors.files.strict_yaml import parse_yaml
     from quorum.storage.book.files import build_book

@@ -1,0 +1,28 @@
+"""`quorum new examples` and `quorum new docs`: write out a folder that is installed with Quorum."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+from quorum.cli.printing import say, tell
+from quorum.runtime.bundled import bundled_files
+
+
+def write_bundled(folder: Path) -> None:
+    """Write the missing files of a folder named `examples` or `docs`, and name those that differ from the originals."""
+    files, written = bundled_files(folder.name), 0
+    for name, original in files.items():
+        target, content = folder.parent / name, original.read_bytes()
+        target.parent.mkdir(parents=True, exist_ok=True)
+        try:
+            with target.open("xb") as file:  # also refuses a symbolic link
+                file.write(content)
+            written += 1
+        except FileExistsError:
+            if not target.is_file() or target.read_bytes() != content:
+                tell(f"{target} differs from the original, and is kept; delete it to get the original")
+    already = f"; {len(files) - written:,} were already there" if written < len(files) else ""
+    say(f"{folder}: wrote {written:,} {'file' if written == 1 else 'files'}{already}")
+    if folder.name == "examples":
+        say(f"Try next: quorum replay {shlex.quote(str(folder / 'btc.yaml'))}")

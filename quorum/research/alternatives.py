@@ -23,9 +23,10 @@ _SECTIONS = {*Book.__struct_fields__}
 
 
 def read_vary(vary: object) -> tuple[dict[str, list[Scalar]], dict[str, dict[str, Any]]]:
-    """Return the values by their path in the book, and any signals or weights by name. Raises BookError.
+    """Parse the argument `vary` of `quorum.sweep`. Raises BookError if it is not a dict of lists of values.
 
-    A path that begins with no setting of a book is a parameter of its rule.
+    Return the values to try, by the path of their setting, and any alternative signals or weights, by name. A key that
+    does not begin with a setting of a book is taken as a parameter of the strategy.
     """
     if not isinstance(vary, Mapping) or not vary:
         raise BookError('vary must be a dict of settings and their values, such as {"risk.order_pct": [5, 10]}')
@@ -69,7 +70,11 @@ def suffix_of(name: str) -> str:
 
 
 def build_alternative(settings: dict[str, Any], path: Path) -> Book:
-    """Build a book whose settings may name one of several signals or weights. Its rule then reads those series."""
+    """Build the book for one combination of a sweep that may vary the signal or the weights.
+
+    If `settings` has the key `signal` or `weights`, its value names one of the alternatives, and the book gets a
+    built-in strategy that follows that one.
+    """
     for kind in FOLLOWERS.keys() & settings.keys():
         code = _reading(library()[FOLLOWERS[kind]], suffix_of(settings[kind]))
         settings = with_values({name: x for name, x in settings.items() if name != kind}, {"strategy.rule": code})

@@ -51,7 +51,11 @@ class Growth(NamedTuple):
         return Growth(self.name, dates[labels.searchsorted(self.dates[is_label])], self.values[is_label])
 
     def starting_with(self, other: Growth) -> Growth:
-        """Fill in an unknown start date from the other series, if their first two returns have the same dates."""
+        """Return this series with a known start date.
+
+        An unknown one is taken from `other` if the first two returns of both have the same dates. Otherwise the undated
+        first value is dropped.
+        """
         if self.dates[0] == UNDATED and np.array_equal(self.dates[1:3], other.dates[1:3]):
             return self._replace(dates=np.append(other.dates[0], self.dates[1:]))
         return self if self.dates[0] != UNDATED else self._replace(dates=self.dates[1:], values=self.values[1:])
@@ -99,7 +103,7 @@ class Benchmarked(Displayed):
 
 
 def instrument_named(name: str, instruments: Sequence[str], symbols: Mapping[str, str]) -> str | None:
-    """Return the id of the one instrument with this id or symbol, if there is one."""
+    """Return the id of the instrument whose id, symbol or base asset is `name`; None if none or several match."""
     found = [each for each in instruments if name in (each, symbols.get(each), base_of(each), each.partition("@")[0])]
     return found[0] if len(found) == 1 else None
 

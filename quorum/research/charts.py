@@ -94,7 +94,7 @@ def _trace(points: list[Point], axis: str, **style: object) -> dict[str, Any]:
 
 
 def sweep_chart(outcomes: Sequence[Outcome]) -> Figure:
-    """Draw the return of each combination."""
+    """Draw the return of each combination of settings that a sweep has tried."""
     chart, colors = sweep.figure(outcomes), palette()
     scale = [colors[name] for name in ("loss", "card", "profit")]
     return _figure(chart["traces"], chart["layout"]).update_layout(coloraxis_colorscale=scale)

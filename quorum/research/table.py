@@ -111,7 +111,7 @@ class Table:
 
 
 class Naming(NamedTuple):
-    """How a caller's bars are labeled. Daily tables take the same labels, so that pandas aligns the two."""
+    """The time zone, symbols and dates of a user's bars. Daily results use the same, so that pandas aligns the two."""
 
     zone: str | None = None
     symbols: Mapping[str, str] = {}
@@ -120,7 +120,10 @@ class Naming(NamedTuple):
     """For bars longer than a day: when each closes, in ns, and the date of its label, in days since 1970."""
 
     def dates(self, days: TradingDays) -> Ints:
-        """Return the label of each day. Markets that end one week on different days keep those days' dates."""
+        """Return the date under which each trading day is shown, in days since 1970.
+
+        With bars longer than a day, it is the date that the user's bar has, unless two days would then share a date.
+        """
         if self.periods is None:
             return days.dates
         closes, labels = self.periods
@@ -177,7 +180,7 @@ class Metrics(Table):
 
 
 class Html(Protocol):
-    """What a notebook can display."""
+    """An object that a notebook can display as HTML."""
 
     def _repr_html_(self) -> str: ...
 
@@ -200,7 +203,10 @@ def _wrapped(result: object) -> object:
 
 
 def optional_module(name: str, extra: str = "") -> ModuleType:
-    """Import a library that is installed separately, or with an extra. The error for a missing one says how."""
+    """Import an optional library, or raise ModuleNotFoundError with instructions to install it.
+
+    `extra` is the name of Quorum's pip extra that includes the library, if there is one.
+    """
     try:
         return import_module(name)
     except ModuleNotFoundError as error:

@@ -82,7 +82,7 @@ class Contest:
                 yield from ((name, drawn(book, 0, row.sample)) for row in self._rows[name])
 
     def estimate(self, cassette: Path) -> list[Estimate]:
-        """Return the cost of what the cassette does not answer, for each entrant and memory test."""
+        """Estimate the cost of the model calls that are not cached yet, for each entrant and memorization test."""
         found: dict[str, list[Estimate]] = {}
         for name, book in self._asking():
             first_rounds = not (name == SECOND and self._reuses)
@@ -116,7 +116,10 @@ class Contest:
                 return self.finish(runner, asker, folder)
 
     def ask(self, asker: Asker) -> None:
-        """Record each voter's answers, and conclude the memory tests. A model that fails does not stop the others."""
+        """Ask each competing model its questions and cache the answers, then evaluate the memorization tests.
+
+        A model that fails does not stop the others.
+        """
         self._ask(asker, self._rows.keys() - set(PANELS))
         for test in self.memory_tests:
             name, book = f"memory of {test.model}", self._books[test.model]
@@ -126,7 +129,7 @@ class Contest:
                 self._memory.append(conclude(measure(test, votes_of(book, test, load_asked(asker.cassette).recorded))))
 
     def replay_voters(self, runner: Runner) -> Results:
-        """Replay all entrants but the consensus, unless that has been done."""
+        """Backtest each entrant except the combined vote, unless that has been done, and return the results."""
         return self._replayed(runner, [name for name in self._rows if name not in PANELS])
 
     def finish(self, runner: Runner, asker: Asker, folder: Path) -> Leaderboard:

@@ -34,7 +34,7 @@ _OPEN_VOTE: dict[str, Any] = {
 
 
 class Protocol(NamedTuple):
-    """The rules of a published benchmark."""
+    """The symbols, period and settings that a published benchmark for trading models prescribes."""
 
     symbols: frozenset[str]
     start: str

@@ -19,7 +19,10 @@ from quorum.schemas.events.verdicts import NOTHING
 
 
 def likenesses(results: Results, voters: Sequence[str]) -> Iterator[Likeness]:
-    """Compare each pair of ranked voters on the questions that both have answered. A weight counts by its sign."""
+    """Yield how often each pair of voters took the same side, and Cohen's kappa, on the questions that both answered.
+
+    Voters without results are skipped. A vote that is a portfolio weight counts as long, short or flat by its sign.
+    """
     for one, other in combinations([name for name in voters if name in results], 2):
         samples = [(x.votes.stakes, y.votes.stakes) for x, y in zip(results[one], results[other], strict=True)]
         sides = np.sign([(x[key], y[key]) for x, y in samples for key in x if key in y])

@@ -63,17 +63,18 @@ def _resampled(count: int) -> list[Ints]:
 
 
 def columns(samples: Sequence[Sequence[VoteDay]] | Floats) -> dict[str, Floats]:
-    """Return one array for each field of `VoteDay`."""
+    """Split daily vote statistics into one array for each field of `VoteDay`, with the shape (runs, days)."""
     table = np.array(samples).reshape(len(samples), -1, len(VoteDay._fields))
     return dict(zip(VoteDay._fields, np.moveaxis(table, 2, 0), strict=True))
 
 
 def votes_p_value(votes: dict[str, Floats], trials: int) -> float | None:
-    """Return how often one of so many voters without skill predicts this well, or None if the days are too few.
+    """Return the p-value of "this voter has no skill", corrected for `trials` voters tried; None with too few days.
 
-    The votes must earn something, and more than their average would. The first test alone would pass a voter that
-    always buys in a rising market. The second alone would pass one that buys when the price is low, because any
-    random walk returns to its own average (Stambaugh 1999).
+    `votes` is the result of `columns`. Two tests must pass: the votes must earn something, and more than holding their
+    average position would. The first test alone would pass a voter that always buys in a rising market. The second
+    alone would pass one that buys when the price is low, because any random walk returns to its own average (Stambaugh
+    1999).
     """
     count, stake, move, earned = (votes[name].mean(axis=0) for name in ("questions", "stake", "move", "earned"))
     if np.count_nonzero(votes["staked"].any(axis=0)) < MIN_DAYS:

@@ -39,9 +39,10 @@ def median_sample(samples: Sequence[Outcome]) -> Outcome:
 def standings_of(
     results: Results, trials: int, periods_per_year: int, cutoffs: Mapping[str, int | None]
 ) -> list[Standing]:
-    """Measure the entrants, the highest return first.
+    """Compute the leaderboard row of each of an arena's entrants from its backtests, the highest return first.
 
-    `cutoffs` has the last day since 1970 that each entrant may know from training; None if that is unknown.
+    `trials` is the number of tries for which the tests of skill are corrected. `cutoffs` has the last day since 1970
+    that each entrant may know from training; None if that is unknown.
     """
     returns = [np.array([each.returns for each in samples]) for samples in results.values()]
     standings = []

@@ -121,7 +121,11 @@ class Played(NamedTuple):
 
 
 def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> Played:
-    """Replay a book with these voters silenced. It must come from `changed_book`, which checks its code."""
+    """Backtest a book in which the voters in `silent` always abstain, and return its profit, orders and model costs.
+
+    `encoded` is the book as JSON. It must come from `changed_book`, which checks its code. Raises BookError if the
+    backtest fails.
+    """
     book, log = msgspec.json.decode(encoded, type=Book), _Log()
     gateway = _Silencer(shared.answers.for_run(book), book, silent)
     if book.analysts.screen in book.analysts.models and not book.consensus.min_confidence:
@@ -195,9 +199,10 @@ NOBODY: Silent = frozenset()
 def replay_coalitions(
     run: Finished, wanted: Sequence[Silent], archive: Place | None, workers: int, advance: Callable[[int], None]
 ) -> dict[Silent, Played]:
-    """Return the results of these coalitions and of the full one. `advance` is called with 1 after each replay.
+    """Repeat a run once for each set of voters in `wanted`, with those voters abstaining, and once with all voting.
 
-    Raises DivergedError if the full coalition does not reproduce the run, and BookError if another cannot be replayed.
+    Return the results by the set that abstained. `advance` is called with 1 after each backtest. Raises DivergedError
+    if the backtest with all voters does not reproduce the run, and BookError if another cannot be run.
     """
     book = changed_book(run.book, Change())
     if book.analysts.screen in book.analysts.models and book.consensus.learns:

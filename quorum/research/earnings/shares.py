@@ -86,9 +86,10 @@ def _few_trades(run: Finished, rows: Sequence[Row]) -> Iterator[str]:
 
 
 def step_of(run: Finished, name: str, silent: Collection[str], archive: Place | None, advance: Advance) -> Step:
-    """Return the orders and profit that change when one voter joins a subset of the others, or those of the rule alone.
+    """Return how a run's orders and profit change when the voter `name` votes instead of abstaining.
 
-    Raises QuorumError.
+    The voters in `silent` abstain in both backtests. If `name` is `RULE`, return the orders and profit with all voters
+    abstaining. Raises QuorumError.
     """
     voters = run.book.analysts.models
     one_of((*voters, RULE), name, "voter")

@@ -138,12 +138,15 @@ class Preview(NamedTuple):
 
     @property
     def asking(self) -> dict[Candidate, Book]:
-        """The candidates that ask outside models."""
+        """The configurations, with their books, that must ask external models before their backtests."""
         return {candidate: book for candidate, book in self.books.items() if asks(book)}
 
 
 def preview_of(plan: Plan) -> Preview:
-    """Build the books of all candidates. Raises BookError if none is valid."""
+    """Build the book of each configuration of an experiment, and count the invalid ones.
+
+    Raises BookError if none is valid.
+    """
     preview = Preview({}, Counter())
     for candidate in dict.fromkeys(_likely_candidates(plan)):
         try:
@@ -169,7 +172,7 @@ def _likely_candidates(plan: Plan) -> Iterator[Candidate]:
 
 
 def check_periods(plan: Plan, preview: Preview) -> None:
-    """Raise ArchiveError if a candidate has no market data in a period."""
+    """Raise ArchiveError if one of an experiment's books has no market data in one of its periods."""
     readers = {(candidate.book, archive_settings(book)): book for candidate, book in preview.books.items()}
     for ((name, _), book), period in product(readers.items(), plan.periods):
         archive = plan.books[name].archive
@@ -198,7 +201,7 @@ def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -
 
 
 def price_sentence(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
-    """Return what the unanswered questions will cost, in words."""
+    """Return a sentence on the likely and the worst-case cost of an experiment's model calls that are not cached."""
     found = estimate_costs(plan, preview, folds, cassette)
     if not found:
         return "no candidate asks a paid model"

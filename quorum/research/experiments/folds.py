@@ -41,7 +41,10 @@ class Folds(NamedTuple):
 
 
 def folds_of(plan: Plan) -> Folds:
-    """Split the days on which all books have prices. Raises QuorumError if they are too few."""
+    """Build an experiment's train/test splits from the days on which all its books have prices.
+
+    The result is empty if the experiment has no `validation`. Raises QuorumError if the days are too few.
+    """
     how, period = plan.matrix.validation, plan.periods[0]
     if how is None:
         return Folds([], [])
@@ -74,7 +77,11 @@ def folds_of(plan: Plan) -> Folds:
 
 
 def joined(periods: Sequence[Window], books: Sequence[BookFile]) -> tuple[Window, ...]:
-    """Return sorted periods so that no bar is lost where one ends and the next begins."""
+    """Adjust the sorted periods of an experiment so that no bar's return is lost where two of them meet.
+
+    The earlier period includes the bar that closes at the boundary, and the later one starts at the last price of the
+    earlier one.
+    """
     found = list(periods)
     for n, (before, after) in enumerate(pairwise(periods)):
         if before.end is not None and before.end == after.start:

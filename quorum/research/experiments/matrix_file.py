@@ -22,7 +22,10 @@ from quorum.storage.time_span import parse_span
 
 
 def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
-    """Read a matrix, and apply `--set` to each of its books. Raises BookError with the file and the reason."""
+    """Read an experiment's YAML file and the books that it names. Raises BookError with the file and the reason.
+
+    `overrides` are the `PATH=VALUE` texts of `--set`, which apply to every book.
+    """
     try:
         matrix = msgspec.convert(read_yaml(path), Matrix)
         periods = _periods(matrix)

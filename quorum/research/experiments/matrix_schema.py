@@ -37,7 +37,7 @@ class Range(Section, frozen=True, kw_only=True):
 
 
 class Search(Section, frozen=True, kw_only=True):
-    """Settings that Optuna chooses, by their path in the book."""
+    """A parameter search with Optuna: the ranges or values to try, by path in the book, and the number of trials."""
 
     parameters: Annotated[dict[str, Range | Values], Meta(min_length=1)]
     trials: Count

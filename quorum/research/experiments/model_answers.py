@@ -36,18 +36,18 @@ def asks(book: Book) -> bool:
 
 
 def questions(book: Book, span: Span) -> tuple[object, ...]:
-    """Return a key that is equal for replays with the same questions."""
+    """Return a key that is equal for backtests that would ask the models the same questions."""
     return span, archive_settings(book), question_settings(book)
 
 
 def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> list[VerdictRequested]:
-    """Return the requests that have no recorded answer, each once."""
+    """Return the requests to models for which `recorded` has no answer yet, without duplicates."""
     parameters = parameters_of(book)
     return list({each.id: each for each in requests if recorded.find(each, parameters[each.model]) is None}.values())
 
 
 class Asker:
-    """Records the answers that an experiment's replays need."""
+    """Asks the models before an experiment's backtests, within one budget, and saves their answers in the cassette."""
 
     def __init__(self, store: Store, cassette: Path, budget_usd: Decimal | None) -> None:
         """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""
@@ -63,7 +63,10 @@ class Asker:
         self._asked: dict[tuple[object, ...], str] = {}
 
     def ask(self, book: Book, span: Span) -> str:
-        """Record the answers for a replay. Return why some are missing, or "". Raises KeyboardInterrupt."""
+        """Ask the models the questions of one backtest, and save their answers in the cassette.
+
+        Return why answers are missing or unusable, or "" if none is. Raises KeyboardInterrupt if interrupted.
+        """
         key = questions(book, span)
         if key not in self._asked:
             try:
@@ -77,7 +80,10 @@ class Asker:
         return self._asked[key]
 
     def ask_these(self, book: Book, requests: Sequence[VerdictRequested]) -> str:
-        """Record the answers to questions that no replay asks. Returns and raises like `ask`."""
+        """Send the given requests, such as those of a memorization test, and save the answers in the cassette.
+
+        Return why answers are missing, or "" if none is. Raises KeyboardInterrupt if interrupted.
+        """
         capped, stopping = self._capped(book), threading.Event()
         try:
             with asking_progress(stopping.set) as show, Recording(capped, self.cassette, self._run) as recording:
@@ -89,7 +95,10 @@ class Asker:
             return str(error)
 
     def spent(self) -> Decimal:
-        """Return what the experiment has spent since it first ran. A call without an end counts at its worst case."""
+        """Return the USD that the experiment has spent on models, including before it was resumed.
+
+        A call whose end was not recorded counts at the most that it could have cost.
+        """
         budget = CappedBudget(BudgetSettings())
         for _, run, what in read_entries(self.cassette):
             if run == self._run and isinstance(what, ModelCallStarted | ModelCallEnded):

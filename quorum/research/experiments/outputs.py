@@ -40,7 +40,7 @@ MAX_PATHS_DRAWN = 30
 
 
 def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, summary: Summary) -> None:
-    """Write all files, the summary last."""
+    """Write an experiment's result tables, HTML page and summary into its folder, the summary last."""
     rows = sorted(runner.outcomes, key=repr)
     with atomic_write(folder / RESULTS) as path:
         pq.write_table(_results(runner, folds, found, rows), path, compression="zstd")
@@ -58,7 +58,7 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
 
 
 def shown_metrics(summary: Summary) -> list[Metric]:
-    """Return the metrics for a table, the one to rank by first."""
+    """Return the metrics that an experiment's ranking shows: the one ranked by, then return, drawdown and Sharpe."""
     return [METRICS[name] for name in dict.fromkeys((summary.matrix.rank_by, "total_return_pct", DRAWDOWN, "sharpe"))]
 
 
@@ -125,7 +125,10 @@ def line_of(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> T
 
 
 def run_into(folder: Path, plan: Plan, folds: Folds, pool: Pool, cassette: Path) -> tuple[Summary, int]:
-    """Run or resume the experiment in a folder. Return its summary, and the number of rows that were replayed now."""
+    """Run or resume an experiment in a folder, and write its results there.
+
+    Return its summary, and the number of backtests that were run now and not loaded from an earlier attempt.
+    """
     with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
         asker = Asker(store, cassette, plan.matrix.budget_usd)
         runner = Runner(plan, store, pool, asker, advance)

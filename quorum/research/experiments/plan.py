@@ -26,7 +26,7 @@ SEEDED = ("slippage_bps", "latency_ms", "stop_overrun_pct")
 
 
 class Window(NamedTuple):
-    """Start and exclusive end of a replay in ns; None is that of the archive."""
+    """The period of one backtest in an experiment, in ns. The end is exclusive; None is the archive's start or end."""
 
     start: int | None
     end: int | None
@@ -93,7 +93,7 @@ class Plan:
         return [row for repeat in self.repeats(candidate, windows) for row in repeat]
 
     def book(self, candidate: Candidate) -> Book:
-        """Build a candidate's book. Raises BookError."""
+        """Build the book of one configuration, with its models and parameters applied. Raises BookError."""
         file = self.books[candidate.book]
         with_models = with_values(file.data, self.matrix.models.get(candidate.models, {}))
         return file.build(with_values(with_models, dict(candidate.parameters)))

@@ -24,7 +24,10 @@ _SETUP = (
 
 
 class Store:
-    """Outcomes by the key of their job. Every method raises ArchiveError if the file cannot be used."""
+    """An SQLite cache of an experiment's finished backtests, from which it resumes. One process may use it at a time.
+
+    Every method raises ArchiveError if the file cannot be used.
+    """
 
     def __init__(self, folder: Path) -> None:
         """Open and lock the store of a folder, creating both if necessary."""
@@ -46,16 +49,16 @@ class Store:
         return msgspec.msgpack.decode(found[0][1], type=Outcome) if found and found[0][0] in answers else None
 
     def add(self, key: str, answers: str, outcome: Outcome) -> None:
-        """Keep a job's outcome."""
+        """Save a backtest's result under its `Job.key`. `answers` is the digest of the cassette that it read."""
         self._execute("REPLACE INTO outcomes VALUES (?, ?, ?)", key, answers, msgspec.msgpack.encode(outcome))
 
     def first(self, name: str, value: str) -> str:
-        """Return the value that was first given for a name."""
+        """Save `value` under `name` unless that name already has one, and return the saved value."""
         self._execute("INSERT OR IGNORE INTO facts VALUES (?, ?)", name, value)
         return str(self._execute("SELECT value FROM facts WHERE name = ?", name)[0][0])
 
     def close(self) -> None:
-        """Release the folder."""
+        """Close the database, which lets another process use the folder."""
         self._database.close()
 
     def _execute(self, statement: str, *values: str | bytes) -> list[Any]:

@@ -62,7 +62,7 @@ def ranked(scores: Iterable[Score]) -> list[Score]:
 
 
 def winner(ranking: Sequence[Score]) -> Score | None:
-    """Return the first of a ranking, unless all are excluded."""
+    """Return the best score of a sorted ranking, or None if every configuration is excluded from winning."""
     return None if ranking[0].excluded else ranking[0]
 
 

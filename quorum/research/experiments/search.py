@@ -32,14 +32,14 @@ class Study:
         self._asked: list[optuna.Trial] = []
 
     def ask(self) -> list[Candidate]:
-        """Return the next batch, which is empty after the last trial."""
+        """Return the next batch of configurations that Optuna wants tested; an empty list after the last trial."""
         self._asked = [self._study.ask() for _ in range(min(BATCH, self._left))]
         self._left -= len(self._asked)
         proposed = [tuple((path, self._value(trial, path)) for path in self._space) for trial in self._asked]
         return [self._base._replace(parameters=self._base.parameters + each) for each in proposed]
 
     def tell(self, merits: Iterable[float | None]) -> None:
-        """Report on the last batch. Higher is better, and None is worst, so the search moves away from it."""
+        """Give Optuna the score of each configuration of the last batch, in order. Higher is better; None is worst."""
         for trial, merit in zip(self._asked, merits, strict=True):
             self._study.tell(trial, -inf if merit is None else merit)
 

@@ -43,7 +43,7 @@ class Entry(msgspec.Struct, frozen=True):
 
 
 class SplitResult(msgspec.Struct, frozen=True):
-    """What a split chose on its training days, and how that did on its test days."""
+    """The configuration that won on the training days of one train/test split, and its metrics on the test days."""
 
     train: list[str]
     test: list[str]
@@ -230,7 +230,10 @@ def median_path(folds: Folds, found: Findings, paths: Sequence[Metrics], periods
 
 
 def out_of_sample(paths: Sequence[Metrics], median: MedianPath | None) -> str:
-    """Describe the result on unseen days, that of the market, and whether the edge is more than chance."""
+    """Return sentences on an experiment's out-of-sample result, that of buy and hold, and whether it could be luck.
+
+    `paths` has the metrics of each out-of-sample track, which is a chain of test periods.
+    """
     if not paths:
         return "Nothing was tested out of sample; add `validation` to the matrix."
     if median is None:

@@ -72,7 +72,7 @@ Build = Callable[[dict[str, Any]], Book]
 
 
 def check_comparable(varied: Iterable[str]) -> None:
-    """Raise BookError if runs that differ in these paths cannot be ranked."""
+    """Raise BookError if a sweep would vary a setting that changes how runs are measured. `varied` has their paths."""
     for path in varied:
         if path in MEASURING:
             raise BookError(f"{path} cannot be varied, because it changes how runs are measured; set it in the book")
@@ -91,7 +91,10 @@ def settings_of(varied: Mapping[str, Sequence[Scalar]]) -> list[Setting]:
 
 
 def book_with(data: dict[str, Any], setting: Setting, build: Build = parse_book) -> Book:
-    """Return the book with a setting applied; `data` is its parsed file. Raises BookError, which names the setting."""
+    """Build a book from its parsed file, `data`, with one combination of a sweep's values applied.
+
+    Raises BookError, which names the combination.
+    """
     changed = with_values(data, setting)
     try:
         return build(changed)
@@ -103,11 +106,11 @@ def book_with(data: dict[str, Any], setting: Setting, build: Build = parse_book)
 def sweep(
     data: dict[str, Any], settings: Sequence[Setting], sources: Sources, workers: int, build: Build = parse_book
 ) -> Generator[Outcome, None, None]:
-    """Run every setting on `workers` processes, and yield the outcomes in the order of the settings.
+    """Backtest each combination of values in `settings` on `workers` processes, and yield the results in that order.
 
     `data` is the parsed file of the book. All books are built and the archive is opened before the first run, so
-    BookError and ArchiveError are raised early. Closing the generator cancels the remaining runs. Raises
-    QuorumError at the end if the core does not confirm the shortcut.
+    BookError and ArchiveError are raised early. Closing the generator cancels the remaining runs. At the end, the best
+    results of the compiled fast path are repeated with the full engine, and QuorumError is raised if they differ.
     """
     books = [book_with(data, setting, build) for setting in settings]
     if any("archive" in setting for setting in settings):
@@ -170,11 +173,12 @@ def ask_models(
     stopping: threading.Event,
     build: Build = parse_book,
 ) -> list[str]:
-    """Record all answers that a run of the sweep would miss in the cassette, and return the caveats about them.
+    """Ask the models all questions of a sweep that have no recorded answer, and save the answers in the cassette.
 
-    Settings that lead to the same questions ask them once, and `per_run_usd` caps all settings together. Raises the
-    errors of `record_span`, and QuorumError if a question stays unanswered, because runs that miss some answers cannot
-    be compared.
+    Return caveats: what the models cost, and whether the combinations were asked different questions. Combinations that
+    lead to the same questions ask them once, and `per_run_usd` caps all of them together. Raises the errors of
+    `record_span`, and QuorumError if a question stays unanswered, because runs that miss some answers cannot be
+    compared.
     """
     from quorum.replay.cassette.ask_models import recorded_run  # noqa: PLC0415 - imports model clients
     from quorum.replay.cassette.find_questions import Span, check_answered, record_span  # noqa: PLC0415 - imports model clients
@@ -215,7 +219,10 @@ class SharedData:
         self._priced = Priced.at([*map(price_times, self.frames)])
 
     def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> Outcome:
-        """Replay a book to its end and return the outcome. A caller's own `log` can measure more."""
+        """Backtest a book with the full engine, and return its results, labeled with the varied values in `setting`.
+
+        Pass a `log` of your own to collect more from the run's events.
+        """
         with gc_paused():  # what the run no longer needs is freed before a collection would visit it
             return self._outcome(book, setting, log or SweepLog())
 
@@ -317,7 +324,7 @@ class SweepLog:
         self.watch, self.settings = TradingWatch(), SettingsWatch()
 
     def journal(self, event: Event) -> None:
-        """Count an input other than the clock."""
+        """Count an input event of the backtest. Clock ticks are not counted; only the time of the first is kept."""
         if type(event) is not ClockTicked:
             self._count(event)
         elif not self.first_clock:

@@ -67,7 +67,10 @@ def _next_average(average: Average, close: float) -> Average:
 
 @_compiled
 def cross(closes: Floats, fast: Average, slow: Average, sides: Floats) -> None:
-    """Write the side of the library's `ema_cross` after each bar, or NaN if it has none."""
+    """Fill `sides` with the signal of the built-in rule `ema_cross` after each bar.
+
+    It is 1 if the fast average is above the slow one, -1 if below, and NaN if they are equal or still warming up.
+    """
     for i in range(len(closes)):
         fast, slow = _next_average(fast, closes[i]), _next_average(slow, closes[i])
         is_warm = fast[1] >= fast[0] and slow[1] >= slow[0]
@@ -76,7 +79,10 @@ def cross(closes: Floats, fast: Average, slow: Average, sides: Floats) -> None:
 
 @_compiled
 def decide(positions: Floats, lowest: float, rows: Ints) -> int:
-    """Write the rows at which the wanted position changes, and return their number. NaN changes nothing."""
+    """Fill `rows` with the indexes of the bars at which the wanted position changes, and return their number.
+
+    Positions below `lowest` are raised to it. NaN keeps the previous position, which is 0 at the start.
+    """
     count, held = 0, 0.0
     for i in range(len(positions)):
         if not isnan(positions[i]) and max(positions[i], lowest) != held:
@@ -95,12 +101,11 @@ def _whole_lots(lots: float, terms: Terms) -> int:
 
 @_compiled
 def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Terms, after: Ints) -> int:
-    """Write the cash and the signed lots after each change of position.
+    """Simulate a book's trades in integers. Return the total fees, or -1 if the full engine must run the book.
 
-    Return the total fees, or -1 to use the full engine.
-
-    A turn is its row, the side held before, the side wanted and the side reached.
-    Each has its close and its fill's price in ticks, and the lots that its fills may take of the volume.
+    Each input has one row per change of the wanted position. `turns` has the bar's index and three sides (1, 0 or -1):
+    held before, wanted and reached. `closes` and `fills` are the bar's close and the fill price in ticks, and `volumes`
+    is the most lots that may fill. `after` is filled with the cash and the signed position in lots after each change.
     """
     cash, held, fees = terms.cash, 0, 0
     for n in range(len(turns)):

@@ -41,9 +41,10 @@ def run_sweep(
     workers: int,
     build_book: Callable[..., Book] = build_book,
 ) -> tuple[list[Outcome], Verdict]:
-    """Run a sweep with a progress bar, log its trials, judge its best row and write its folder.
+    """Run a sweep with a progress bar, count its backtests in the log of trials, and write its results to `folder`.
 
-    `data` are the book's settings as the file `path` would contain them. After Ctrl-C, only finished outcomes count.
+    Return the result of each combination, and the verdict on whether the best could be luck. `data` are the book's
+    settings as the file `path` would contain them. After Ctrl-C, only finished backtests count.
     """
     build = partial(build_book, path=path)
     book, of_models = build(data), []

@@ -25,7 +25,7 @@ from quorum.schemas.events.verdicts import NOTHING, PricePart, QuestionAsked, Ve
 
 
 class VoteLog(SweepLog):
-    """A sweep's log that also follows questions, answers and the vote that the book counted."""
+    """A backtest's log that also scores each consensus against the price's move until the next question."""
 
     def __init__(self, book: Book, frames: Sequence[Frame]) -> None:
         """`frames` has the run's market data."""
@@ -42,7 +42,7 @@ class VoteLog(SweepLog):
         self._days: dict[int, Floats] = defaultdict(lambda: np.zeros(len(VoteDay._fields)))
 
     def journal(self, event: Event) -> None:
-        """Count an answer."""
+        """Count an input event. For a model's answer, also note its cost and whether it failed or came late."""
         super().journal(event)
         if isinstance(event, VerdictGiven | VerdictFailed):
             self._answers += 1
@@ -52,7 +52,10 @@ class VoteLog(SweepLog):
             self._versions.add(event.model_version)
 
     def derived(self, event: Event) -> None:
-        """Keep a vote, or score it at the next question. A vote that comes after that question is not scored."""
+        """Remember each consensus, and score it against the price's move when the next question is asked.
+
+        A consensus that is reached after that question is not scored.
+        """
         super().derived(event)
         if isinstance(event, ActionApplied):
             self._actions[event.key].append(event)
@@ -81,7 +84,7 @@ class VoteLog(SweepLog):
         return then.close / (float(prices[row]) * factor) - 1
 
     def votes(self) -> Votes:
-        """Return the scores."""
+        """Return the run's votes with their daily scores, the models' cost, and the share of failed answers."""
         dates = tuple(sorted(self._days))
         return Votes(
             failed_share=self._failures / max(self._answers, 1),

@@ -45,7 +45,10 @@ class Job(NamedTuple):
 
     @property
     def key(self) -> str:
-        """Identifies the result. The book contains its own code and prompt, and the digests of its models' files."""
+        """The key under which the result is cached: a digest of the book, Quorum's code and the data.
+
+        The book contains its own code and prompt, and the digests of its models' files.
+        """
         return sha256(f"{self.code}{self.data}{self.scores_votes}".encode() + self.book).hexdigest()
 
 
@@ -54,7 +57,10 @@ _loaded: dict[tuple[object, ...], SharedData] = {}
 
 
 def backtest(job: Job) -> Outcome:
-    """Return the outcome of a job, which names any failure. End the process if the job takes too long."""
+    """Run one backtest of an experiment, and return its result. An error is returned as the result's `failure`.
+
+    The whole process exits if the backtest takes longer than `job.timeout_s`.
+    """
     faulthandler.dump_traceback_later(job.timeout_s, exit=True, file=STDERR)  # works inside compiled code, too
     try:
         if job.code != code_digest():
@@ -93,7 +99,10 @@ def _shared_data(job: Job, book: Book) -> SharedData:
 
 @cache
 def code_digest() -> str:
-    """Return a digest of all that a replay runs. Unlike `this_software`, it covers exchange, voters and metrics."""
+    """Return a digest of Quorum's code and the library versions on which a backtest's result depends.
+
+    Unlike `this_software`, it also covers the simulated exchange, the voters and the metrics.
+    """
     digest = sha256()
     for package in "schemas agents strategies connectors archive storage replay reports research/experiments".split():
         root = Path(quorum.__file__).parent / package

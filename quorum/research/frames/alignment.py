@@ -47,11 +47,18 @@ class Timeline:
         self._largest = largest_size(book.risk)
 
     def periods(self) -> tuple[Ints, Ints]:
-        """Return when each step's last bar closes, in ns, and the date of its label, in days since 1970."""
+        """Return two arrays with an entry for each distinct timestamp of the bars.
+
+        The first has when its last bar closes, in ns. The second has its local date, in days since 1970.
+        """
         return self._ends, self._labels.local // NS_PER_DAY
 
     def signal(self, found: Sequence[Cells], name: str) -> Published:
-        """Convert a user's signal to a series of position changes, each known when its bar closes."""
+        """Convert a user's signal to a series of wanted positions, each known when its bar closes.
+
+        Only the bars at which the value changes are kept, and the signal's last bar. `found` is the signal as
+        `Reader.cells` returns it, and `name` is what messages call it.
+        """
         for cells in found:
             problem = f"{name} is out of range at LABEL; it must be {sizes_up_to(self._largest)}"
             cells.refuse(np.abs(cells.values) > self._largest, problem)
@@ -60,7 +67,11 @@ class Timeline:
         return self._at_closes(values, last)
 
     def column(self, found: Sequence[Cells], name: str) -> Published:
-        """Return the changes of some numbers, each known when its instrument's bar closes."""
+        """Convert a column of numbers to a series in which each value is known when its instrument's bar closes.
+
+        Only the bars at which the value changes are kept, and the column's last bar. `found` is the column as
+        `Reader.cells` returns it, and `name` is what messages call it.
+        """
         return self._at_closes(*self._table(found, name))
 
     def _at_closes(self, values: Floats, last: int) -> Published:
@@ -79,7 +90,11 @@ class Timeline:
             )
 
     def weights(self, found: Sequence[Cells], name: str) -> tuple[Published, Published]:
-        """Return the weights' changes and the count of their rows, known when the last bar of a label closes."""
+        """Convert a user's portfolio weights to two series: the weights where they change, and a count of rebalances.
+
+        A row becomes known when the last bar with its timestamp closes. `found` is the table as `Reader.cells` returns
+        it, and `name` is what messages call it.
+        """
         if self.names.symbols[1:] and any(EVERY_INSTRUMENT in cells.places for cells in found):
             raise BookError(f"{name} needs a column for each instrument, named like {self.names.symbols[0]}")
         values, last = self._table(found, name)
@@ -100,7 +115,10 @@ class Timeline:
         return _changes(values, ends, last), counts._replace(instrument=counts.instrument + EVERY_INSTRUMENT)
 
     def series(self, cells: Cells, name: str) -> Published:
-        """Return numbers as known at their `known_at`, or else once their day or the bar of their label has ended."""
+        """Convert a user's external data to a series in which each value has the time at which it becomes known.
+
+        That is its `known_at`, or else the end of its day or of the bar with its timestamp. NaN is left out.
+        """
         labels = cells.known_at or cells.labels
         known = labels.utc + NS_PER_DAY * labels.are_dates
         if not cells.known_at:

@@ -48,7 +48,7 @@ class Frames:
 
     @property
     def caveats(self) -> list[str]:
-        """What was dropped, left unused or moved."""
+        """Warnings on the user's data, such as rows that were dropped or moved, and signs of look-ahead."""
         return [*self._bars.caveats, *dict.fromkeys(self._timeline.caveats if self._series else ())]
 
     @property
@@ -57,7 +57,7 @@ class Frames:
         return next((each.tz for each in self._table.schema.types if pa.types.is_timestamp(each)), None)
 
     def naming(self) -> Naming:
-        """Return how the bars are labeled."""
+        """Return the time zone, symbols and dates of the user's bars, so that result tables can use the same ones."""
         symbols = {}
         if column := fields_of(self._table).get("symbol"):
             rows, own, *_ = self._bars.seen_by(self._built)
@@ -128,7 +128,7 @@ class Frames:
             self._add(key, self._timeline.column([cells], name))
 
     def saved(self) -> Path:
-        """Return the archive's folder, which is named after its contents."""
+        """Save the bars and series as an archive, unless it exists, and return its folder, `runs/data-DIGEST`."""
         if not self._series:
             return self._bars.folder
         keys = pa.array([MARKET, *(each.id for each in self._built.instruments)])

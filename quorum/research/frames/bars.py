@@ -44,7 +44,10 @@ _imports: dict[tuple[bytes, str], ImportedBars] = {}
 
 
 def imported(table: pa.Table, instrument: str) -> ImportedBars:
-    """Return a table's bars in an archive, named as by `quorum import --instrument`. Raises QuorumError."""
+    """Import a table of bars into an archive, or reuse a recent import of the same table. Raises QuorumError.
+
+    `instrument` names the bars, like the option of `quorum import --instrument`.
+    """
     file = pa.BufferOutputStream()
     feather.write_feather(table, file, compression="uncompressed")
     key = sha256(file.getvalue()).digest(), instrument
@@ -67,7 +70,7 @@ def new_archive() -> Iterator[Path]:
 
 
 def folder_for(*contents: bytes) -> Path:
-    """Return the folder of the archive with these contents."""
+    """Return the path `runs/data-DIGEST` for an archive, with a digest of `contents`. Nothing is created."""
     return RUNS / f"data-{sha256(b''.join(contents)).hexdigest()[:16]}"
 
 
@@ -126,7 +129,11 @@ class ImportedBars:
         return dict(parse_yaml(book_yaml("frame", fitted, "", "", file="book", rule="ema_cross")))
 
     def seen_by(self, book: Book) -> tuple[np.ndarray, ...]:
-        """Return each bar's row, its instrument's place, when it opens and closes by the calendar, and its close."""
+        """Return five arrays that describe the imported bars as a book reads them, in the order of the table.
+
+        They are the bar's row in the table, its instrument's index in the book, its opening and closing time by the
+        trading calendar in ns, and its closing price.
+        """
         if (key := archive_settings(book)) not in self._seen:
             source = open_archive(self.folder, book)
             frame = Frame.joined(source.frames(), source.instruments)

@@ -34,7 +34,7 @@ class Cells(NamedTuple):
     known_at: Labels | None = None
 
     def refuse(self, is_wrong: Mask, sentence: str) -> None:
-        """Raise BookError if a number is wrong. The earliest one's label replaces `LABEL` in the sentence."""
+        """Raise BookError with `sentence` if `is_wrong` marks any value. Their earliest timestamp replaces `LABEL`."""
         if is_wrong.any():
             raise BookError(sentence.replace("LABEL", self.labels.at(is_wrong).first()))
 
@@ -75,7 +75,10 @@ class Reader(NamedTuple):
     names: Names
 
     def cells(self, given: Any, name: str) -> list[Cells]:
-        """Return the numbers of an argument. Raises BookError."""
+        """Read a user's signal, weights or series, of any supported shape, as values with timestamps and instruments.
+
+        Raises BookError, which calls the argument `name`, if it is unreadable, has an infinite value, or is all NaN.
+        """
         if isinstance(given, Mapping) and given and not given.keys() & {"date", "time"}:
             found = [
                 cells._replace(places=np.full(len(cells.values), self.names.place(symbol, name)))

@@ -15,9 +15,10 @@ STANDARD_ERRORS = 5
 
 
 def implausible_correlation(positions: Floats, closes: Floats) -> float | None:
-    """Return the correlation of positions with the direction of the next bar, if neither skill nor luck explains it.
+    """Return the correlation of positions with the next bar's direction if it suggests look-ahead, or else None.
 
-    Both are float64[bars, instruments], with NaN in the gaps. Instruments move together, so a row counts only once.
+    It does if it is too high for both skill and luck. The arrays are float64[bars, instruments], with NaN in the gaps.
+    Instruments move together, so a row counts as one observation.
     """
     moves = np.sign(np.diff(closes, axis=0))
     is_known = ~np.isnan(positions[:-1] + moves)

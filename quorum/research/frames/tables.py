@@ -40,7 +40,7 @@ class Labels(NamedTuple):
 
     @property
     def are_dates(self) -> bool:
-        """Whether all are midnights, which is how frames write dates."""
+        """Whether all timestamps are local midnights, which is how data frames store plain dates."""
         return not (self.local % NS_PER_DAY).any()
 
     def at(self, rows: Ints | Mask) -> Labels:
@@ -54,12 +54,16 @@ class Labels(NamedTuple):
 
 
 def is_pandas(given: object) -> bool:
-    """Return whether this is a frame or a series with an index."""
+    """Return whether an object is a pandas DataFrame or Series, without importing pandas."""
     return hasattr(given, "reset_index")
 
 
 def table_of(frame: Any, name: str) -> pa.Table:
-    """Return a frame with its index among the columns. A series is called `value`. Raises BookError."""
+    """Convert a pandas, Polars or Arrow frame to an Arrow table, with any index among its columns.
+
+    A pandas Series becomes the column `value`. Raises BookError, which calls the frame `name`, if it is empty or cannot
+    be converted.
+    """
     try:
         frame = frame.collect() if hasattr(type(frame), "collect") else frame
         table = _of_pandas(frame) if is_pandas(frame) else pa.table(frame)
@@ -102,7 +106,7 @@ def _plain_column(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def fields_of(table: pa.Table) -> dict[str, str]:
-    """Return a table's columns for `ts`, `observed_at`, `symbol` and `value`, as far as it has them."""
+    """Map each of `ts`, `observed_at`, `symbol` and `value` to the name of the table's column for it, if it has one."""
     names = {plain(name): name for name in table.column_names}
     found = {field: names[name] for field, name in fields_among("series", tuple(names)) if name}
     found.pop("symbol", None)  # KEY and T are also tickers, so types decide

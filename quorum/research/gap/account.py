@@ -69,7 +69,7 @@ class Account:
         """Equity less the money paid in."""
 
     def note(self, events: Iterable[Event]) -> None:
-        """Record orders, positions, failures and refusals."""
+        """Record the orders, positions, strategy failures and refused commands among a replay's events."""
         for event in events:
             if isinstance(event, OrderRequested):
                 self.orders[event.id] = event
@@ -83,7 +83,10 @@ class Account:
                 self.refused.add(event.refuses)
 
     def book(self, entry: Event, emitted: list[Event], desk: Desk) -> None:
-        """Record a journal entry if the desk has booked it."""
+        """Add a fill, payment or corporate action to the totals of its order or instrument, if the desk applied it.
+
+        `emitted` are the events that the desk produced from `entry`. Other inputs are ignored.
+        """
         for action in (each for each in emitted if isinstance(each, ActionApplied) and each.held):
             traded = Traded("", entry.occurred_at, entry.key, action.action)
             traded = self.traded.setdefault(f"{entry.key} {action.action}", traded)
@@ -123,13 +126,18 @@ class Account:
         return len(self.traded.keys() & self.orders.keys())
 
     def revalued(self, instrument: str, unit: Decimal) -> Decimal:
-        """Return how much more the open position is worth at this replay's last price than at `unit`."""
+        """Return how much higher the open position's value is at this replay's last price than at `unit` per unit."""
         position = self.positions.get(instrument)
         return position.quantity * (self.units[instrument] - unit) if position else ZERO
 
 
 def changes(before: Account, after: Account, units: Mapping[str, Decimal], within_ns: int, end: int) -> list[Changed]:
-    """Return the orders and payments whose worth differs between two replays, in order of time."""
+    """Return the orders and payments that contribute differently to the profit of two replays, in order of time.
+
+    An order contributes its cash flow plus the quantity that it traded, valued at `units`, the final value of one unit
+    of each instrument. Orders are paired by id, or else if they are alike and at most `within_ns` apart. A difference
+    in the last price of an open position is listed too, at the time `end`.
+    """
 
     def worth(traded: Traded | None) -> Decimal:
         return traded.quantity * units[traded.instrument] - traded.notional - traded.cost if traded else ZERO

@@ -77,9 +77,11 @@ def split_gap(
     code: Collection[Code] = (),
     advance: Callable[[int], None] = lambda _: None,
 ) -> Gap:
-    """Compare the export of a live book with its backtest on `archive`. `advance(1)` is called after each `Step`.
+    """Break down the difference in profit between a live session and its backtest by cause, such as fees or delays.
 
-    The book's files run only if they are trusted or among `code`. Raises QuorumError.
+    `run` is the folder of the exported session. The backtest reads `archive`, or else the session's own market data.
+    `advance(1)` is called after each `Step`. The book's Python files run only if they are trusted or among `code`.
+    Raises QuorumError.
     """
     session = Session(run)
     inputs, voters, load = Inputs(session, archive), Voters(session), live(code)

@@ -41,7 +41,7 @@ LAST_RANK = NEVER
 
 
 class Host(Backtest):
-    """Runs one replay between a backtest and its live session.
+    """Runs one of the replays that lead from a backtest to its live session, each using more of the live inputs.
 
     The last one simulates nothing, and uses only live inputs.
     """
@@ -60,7 +60,7 @@ class Host(Backtest):
         self._schedule(inputs.events(step))
 
     def account(self) -> Account:
-        """Replay from one version of the settings to the next, and return the account at the end."""
+        """Run the replay through the whole session, with any changes of settings, and return its orders and profit."""
         if self._session.first_seq:
             self._apply_pending()
         else:

@@ -138,7 +138,10 @@ class Delays:
         """When bars closed in the session, and with which entry. The replay of its journal notes them."""
 
     def note_due(self, due: int, seq: int) -> None:
-        """Note when the session's desk needed a clock tick after an entry. Only a replay of the journal knows that."""
+        """Record that after the journal entry `seq`, the live desk was waiting for a clock tick at the time `due`.
+
+        This shows how late the next tick was. Only a replay of the journal can tell.
+        """
         n = bisect_right(self._tick_seqs, seq)
         self._needed_from[n] = min(self._needed_from[n], due)
 
@@ -148,7 +151,10 @@ class Delays:
         return self._tick_times[n] if self._needed_from[n] <= due else due
 
     def answered(self, answer: Event) -> list[Timed]:
-        """Time a strategy's response like the first live response to the same data; nothing if there was none."""
+        """Return a strategy's simulated response, timed like the first live response that had seen the same bars.
+
+        The list has one item, or none if there was no such live response.
+        """
         count = bisect_right(self.bars, (answer.observed_at, NEVER))
         seq = self.bars[count - 1][1] if count else 0
         for n in range(bisect_left(self._answers, seq, key=attrgetter("seq")), len(self._answers)):
@@ -176,7 +182,10 @@ class Voters:
         """Questions to outside models for which the session has no answer."""
 
     def passages(self, request: PassagesRequested, step: Step) -> list[Timed]:
-        """Return what the session's search found, or nothing if it has no such result."""
+        """Answer a document search with the passages that the matching live search found, and their arrival time.
+
+        The list has one item, or none if the live session has no such result.
+        """
         asked = self._searches.find(request, request.deadline_at - request.observed_at)
         if not (asked and (live := self._found.get(asked.id))):
             return []
@@ -184,7 +193,11 @@ class Voters:
         return [(at, RANK_OF[PassagesRetrieved], request.answer(at, live.passages, live.failure))]
 
     def answer(self, request: VerdictRequested, book: Book, step: Step) -> list[Timed]:
-        """Return the verdict on a request, or nothing if it never arrives."""
+        """Return a model's verdict for a replay, with its arrival time; an empty list if it never arrives.
+
+        An external model's verdict is taken from the matching live request, or is a failure if there is none. A
+        built-in voter may be run again.
+        """
         asked = self._requests.find(request, request.deadline_at - request.observed_at)
         live = self._verdicts.get(asked.id) if asked else None
         is_same = asked is not None and _contents(asked) == _contents(request)

@@ -31,7 +31,10 @@ class Row(NamedTuple):
 
 
 def rows(gap: Gap) -> Iterator[Row]:
-    """Yield the rows from backtest to live. Profits are rounded before they are subtracted, so the cents add up."""
+    """Yield the table of a live-versus-backtest comparison: backtest profit, each cause with its steps, live profit.
+
+    Profits are rounded before they are subtracted, so the cents add up.
+    """
     decimals = _decimals(gap)
 
     def row(label: str, before: Decimal, after: Decimal, orders: list[Changed] | None = None) -> Row:

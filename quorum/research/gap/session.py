@@ -80,7 +80,7 @@ class Market(NamedTuple):
     ranks: Ints
 
     def count_before(self, at: int, rank: int) -> int:
-        """Return the number of rows that come before an event."""
+        """Return the number of market data rows that precede an event at the time `at`, with the tie-breaker `rank`."""
         times = self.frame.observed_at
         lo = int(times.searchsorted(at))
         if lo == len(times) or times.item(lo) > at:
@@ -88,7 +88,7 @@ class Market(NamedTuple):
         return lo + int(self.ranks[lo : times.searchsorted(at, "right")].searchsorted(rank, "right"))
 
     def select(self, rows: Ints, instruments: tuple[str, ...]) -> Market:
-        """Return those of these rows that concern `instruments`, indexed by them."""
+        """Return the given rows, without those of other instruments, and renumbered to the order of `instruments`."""
         frame = self.frame
         places = np.array([instruments.index(each) if each in instruments else -1 for each in frame.instruments])
         rows = rows[places[frame.instrument[rows]] >= 0]
@@ -245,7 +245,7 @@ def nearest(events: Sequence[E], at: int) -> E | None:
 
 
 class Counterparts(Generic[E]):
-    """Pairs orders or questions with those of another replay. Ids differ as soon as an event has another cause."""
+    """Finds the order or question of one replay that corresponds to one of another, even if their ids differ."""
 
     def __init__(self, events: Iterable[E], *fields: str) -> None:
         """Offer these events, which are in order of time. A counterpart must have the same values in `fields`."""
@@ -256,7 +256,11 @@ class Counterparts(Generic[E]):
             self._by_kind[self._kind(event)].append(event)
 
     def find(self, event: E, within_ns: int) -> E | None:
-        """Return the event of the same kind that has the same id, or else is nearest in time."""
+        """Return the event of the other replay that corresponds to `event`, or None.
+
+        It must be equal in the constructor's `fields`. The one with the same id is preferred; otherwise it is the
+        nearest in time, if that is at most `within_ns` away.
+        """
         found = self._by_id.get(event.id)
         if found is not None and self._kind(found) == self._kind(event):
             return found
@@ -264,7 +268,7 @@ class Counterparts(Generic[E]):
         return found if found and abs(found.observed_at - event.observed_at) <= within_ns else None
 
     def take(self, event: E, within_ns: int) -> E | None:
-        """Like `find`, but each event is returned only once."""
+        """Return the event that corresponds to `event`, like `find`, and remove it so that it matches only once."""
         if found := self.find(event, within_ns):
             self._by_kind[self._kind(found)].remove(self._by_id.pop(found.id))
         return found

@@ -28,7 +28,10 @@ class SessionStrategy:
         self._saw = 0
 
     def continue_with(self, desk: Desk) -> None:
-        """Follow the desk of new settings. Raises BookError if its files are not trusted, or do not load."""
+        """Start the strategy, or carry it over to the new desk after the book's settings have changed.
+
+        Raises BookError if the book's Python files are not trusted, or do not load.
+        """
         self._desk, self._host = desk, self._host.continued(desk) if self._host else Host(desk, self._load)
         self.due = self._host.due
 

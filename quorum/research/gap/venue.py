@@ -74,12 +74,15 @@ class Reports:
         return self._answers.get(self._twins.get(order, ""), [])
 
     def fills(self, order: str, at: int) -> list[OrderFilled]:
-        """Return the matching live order's fills at this time, or else all of its fills."""
+        """Return the live fills for a simulated order: those that occurred at `at`, or all of them if none did."""
         fills = [each for each in self.of(order) if isinstance(each, OrderFilled)]
         return [fill for fill in fills if fill.occurred_at == at] or fills
 
     def nearest_fill(self, instrument: str, liquidity: Liquidity, at: int) -> list[OrderFilled]:
-        """Return the fill that shows what the venue charged around this time, if there is one."""
+        """Return the live fill in this instrument, as maker or taker, that is nearest to the time `at`.
+
+        It shows what the venue charged then. The list has one item, or none.
+        """
         found = nearest(self._fills.get((instrument, liquidity), []), at)
         return [found] if found else []
 
@@ -95,7 +98,11 @@ class Reports:
         return arrives_at - order.observed_at
 
     def cancel_delay(self, request: CancelRequested, assumed_ns: int) -> int:
-        """Return how long a cancel takes. One that lost against a fill left no report, but came after that fill."""
+        """Return how long a simulated cancel takes to reach the venue, in ns, judging by the live session.
+
+        If the live cancel lost the race against a fill, the delay is long enough for this one to lose too. `assumed_ns`
+        is the latency that the backtest assumes.
+        """
         delay, _ = self._delays(nearest(self._answered, request.observed_at), assumed_ns)
         if sent := self._cancels.get(self._twins.get(request.order, "")):
             for answer in self.of(request.order):
@@ -116,7 +123,10 @@ class Reports:
         return arrived_at - live.observed_at, answers[0].observed_at - arrived_at
 
     def timed(self, report: Event) -> Timed:
-        """Return when a simulated order report arrives: as it did live, or with the delay of the order's first."""
+        """Return a simulated order report with its arrival time and tie-breaking rank.
+
+        It arrives when the matching live report did. Without one, it is delayed like the order's first live report.
+        """
         order = report.order if isinstance(report, OrderAnswer) else ""
         alike = (each for each in (self._by_id.get(report.id), *self.of(order)) if isinstance(each, type(report)))
         live = next((each for each in alike if each.occurred_at == report.occurred_at), None)
@@ -141,26 +151,26 @@ class Venue(SimulatedExchange):
         """When the last row that could affect an order was observed."""
 
     def on_row(self, frame: Frame, row: int) -> list[Event]:
-        """Process one row and return the resulting order events."""
+        """Match the working orders against one row of market data, and return the resulting fills and other reports."""
         self.matched_at = frame.observed_at.item(row)
         return super().on_row(frame, row)
 
     def submit(self, order: OrderRequested) -> list[Event]:
-        """Submit an order so that it takes as long as in the session."""
+        """Submit a simulated order. From `Step.ORDER_DELAYS` on, it is delayed as much as in the live session."""
         if self._step >= Step.ORDER_DELAYS:
             extra_ns = self._reports.order_delay(order, self._latency_ns) - self._latency_ns
             order = replace(order, observed_at=order.observed_at + extra_ns)
         return super().submit(order)
 
     def cancel(self, request: CancelRequested) -> list[Event]:
-        """Send a cancel so that it takes as long as in the session."""
+        """Cancel a simulated order. From `Step.ORDER_DELAYS` on, this is delayed as much as in the live session."""
         if self._step >= Step.ORDER_DELAYS:
             extra_ns = self._reports.cancel_delay(request, self._latency_ns) - self._latency_ns
             request = replace(request, observed_at=request.observed_at + extra_ns)
         return super().cancel(request)
 
     def charge(self, paid: FundingPaid, held: Decimal) -> FundingPaid:
-        """Return a payment of the session, scaled to the position that this replay holds."""
+        """Book and return a live funding payment, scaled from the live position to this replay's position `held`."""
         live = self._reports.held.get(paid.id)
         if live and live != held:
             paid = replace(paid, amount=quantize(paid.amount * held / live, FEE_STEP))

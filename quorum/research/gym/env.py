@@ -24,7 +24,7 @@ POSITIONS = {0: -1.0, 1: 0.0, 2: 1.0}
 
 
 class Task(NamedTuple):
-    """What all episodes of an environment have in common."""
+    """The book, market data and options that all episodes of a Gymnasium environment share."""
 
     book: Book
     market: Market
@@ -99,7 +99,7 @@ def make(**arguments: Any) -> TradingEnv:
 
 
 def make_vec(num_envs: int, **arguments: Any) -> SyncVectorEnv:
-    """Return environments that share one copy of the market."""
+    """Return a vector of `num_envs` Gymnasium environments that share their market data. See `task_of` for the rest."""
     if num_envs < 1:
         raise BookError(f"num_envs cannot be {num_envs}; use 1 or more")
     return SyncVectorEnv([partial(TradingEnv, task_of(**arguments))] * num_envs)

@@ -55,9 +55,9 @@ Step = tuple[Observation, float, bool, bool, Info]
 
 
 class Market:
-    """The data of one instrument, which any number of episodes share. A policy observes it at points 0 to `steps`.
+    """The market data of one instrument, which any number of reinforcement-learning episodes share.
 
-    A step ends with the market event that proves a candle complete.
+    A policy observes it at points numbered 0 to `steps`. Each point is the market event that completes a candle.
     """
 
     def __init__(self, book: Book, sources: Sources) -> None:
@@ -83,18 +83,25 @@ class Market:
             )
 
     def candles(self, point: int) -> Floats:
-        """Return the latest candles, oldest first. They are a copy, because a view's base would hold the future."""
+        """Return the OHLCV candles that a policy sees at the observation numbered `point`, oldest first.
+
+        They are a copy, because a NumPy view would give access to later candles.
+        """
         count = self._counts.item(point)
         return self._candles[count - CANDLES : count].copy()
 
     def frames(self, first: int, last: int) -> Iterator[Frame]:
-        """Yield the rows of the first observation, those of each step, and those after the archive's last candle."""
+        """Yield the market data of an episode from observation `first` to `last`, as one frame per step.
+
+        The first frame leads up to the first observation. A final one may have the rows after the archive's last
+        candle.
+        """
         lo, hi = self._span(first, last)
         ends = (self._rows.item(count) for count in self._counts[first : last + 1])
         return (self._frame.cut(start, end) for start, end in pairwise(chain([lo], ends, [hi])) if start < end)
 
     def inputs(self, first: int, last: int) -> list[Event]:
-        """Return the texts, commands and funding rates that go with `frames`."""
+        """Return the texts, commands and funding rates of an episode from observation `first` to `last`."""
         start, end = (
             bisect_right(self._inputs, self._frame.observed_at.item(row - 1), key=lambda event: event.observed_at)
             for row in self._span(first, last)
@@ -107,7 +114,7 @@ class Market:
 
 
 def observation_space(book: Book) -> spaces.Dict:
-    """Return the space of `Observer.observe`."""
+    """Return the Gymnasium space of a policy's observations: candles, sentiment, news and account."""
     return spaces.Dict(
         candles=spaces.Box(0.0, LARGEST, (CANDLES, 5), np.float64),
         sentiment=spaces.Box(np.array([-1.0, 0.0]), np.array([1.0, text_window.MAX_TEXTS]), dtype=np.float64),
@@ -130,7 +137,7 @@ class Observer:
         """Keeps the wording of texts, which a desk without voters does not."""
 
     def apply(self, event: Event) -> None:
-        """Follow texts and their fact checks."""
+        """Update the news that the policy sees from one event: a new tweet or article, or the result of its check."""
         reader, quoted = self._reader, self._reader.texts.quoted
         reader.now = event.observed_at
         if type(event) is TweetPosted:
@@ -162,7 +169,7 @@ class Observer:
 
 
 class Episode(Backtest):
-    """Trades a book by a policy's actions, from one point of a market to another."""
+    """One reinforcement-learning episode: a backtest that waits after each candle for the policy's next position."""
 
     def __init__(self, book: Book, market: Market, first: int, last: int, decision_ns: int) -> None:
         """Warm a new desk up on the candles of the first observation."""
@@ -183,7 +190,10 @@ class Episode(Backtest):
         next(self._running)
 
     def step(self, position: float) -> Step:
-        """Ask for a position from -1 to 1, and replay up to the next candle."""
+        """Trade towards a position from -1 to 1, and advance to the next candle.
+
+        Return Gymnasium's `(observation, reward, terminated, truncated, info)`. The reward is the change in equity.
+        """
         self._wanted, self._point, self._rejected = position, self._point + 1, ""
         next(self._running)
         observation, now, truncated = self.observe(), self.now, self._point == self._last
@@ -196,11 +206,11 @@ class Episode(Backtest):
         return observation, float(self._equity - before), bool(ended), truncated, self.info(now, ended)
 
     def observe(self) -> Observation:
-        """Return what the policy may know now."""
+        """Return the policy's current observation: candles, sentiment, news and account."""
         return self._observer.observe(self._market.candles(self._point), self._wanted)
 
     def info(self, now: int, ended: str = "") -> Info:
-        """Return the accounts, and why the book did not do as it was asked."""
+        """Return Gymnasium's `info`: time, equity, fees, and why the action was rejected or the episode ended."""
         accounts = {"equity": float(self._equity), "fees": float(self.desk.accounts.fees)}
         return {"time_ns": now, **accounts, "rejected": self._rejected, "ended": ended}
 

@@ -31,7 +31,7 @@ EVALUATED = "serving.valid"
 
 
 class Version(NamedTuple):
-    """A registered model. Books call it by `name`, so no record mixes two versions."""
+    """One unchangeable version of a trained model in the registry. Its `name` includes a digest, so it is unique."""
 
     folder: Path
     card: Card
@@ -48,7 +48,7 @@ class Version(NamedTuple):
 
     @property
     def file(self) -> Path:
-        """The file to serve."""
+        """The path of the model's GGUF file."""
         return self.folder / self.card.file
 
 

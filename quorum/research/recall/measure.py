@@ -109,7 +109,10 @@ class _Draws(NamedTuple):
 
 
 def votes_of(book: Book, plan: Plan, recorded: RecordedVerdicts) -> dict[str, int]:
-    """Return 1, -1 or 0 by request id, without invalid answers. A vote that the book would not count is 0."""
+    """Return a model's recorded votes in a memorization test, by request id: 1 for BUY, -1 for SELL, 0 for HOLD.
+
+    A vote without confidence, or below the book's `min_confidence`, is 0. Failed and missing answers are left out.
+    """
     parameters, least = parameters_of(book)[plan.model], book.consensus.min_confidence
     return {
         request.id: SIDES[verdict.action] if verdict.confidence and verdict.confidence >= least else 0

@@ -76,7 +76,10 @@ class History:
         return answered(request, self._abstention, 0)
 
     def moves(self, horizon_ns: int) -> list[Move]:
-        """Return moves over a horizon that do not overlap within an instrument, in order of time."""
+        """Return the price moves over `horizon_ns` after the collected questions, in order of time.
+
+        Questions are skipped so that the moves of one instrument do not overlap.
+        """
         return _in_order([move for each in self.requests.values() for move in self._moves(each, horizon_ns)])
 
     def _moves(self, requests: Sequence[VerdictRequested], horizon_ns: int) -> Iterator[Move]:
@@ -96,7 +99,10 @@ class History:
 
 
 def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]) -> History:
-    """Replay a book without trading and return its unmasked questions. Raises BookError if they depend on trades."""
+    """Backtest a book with a voter that always abstains, to collect its questions with their real names and dates.
+
+    Raises BookError if its voters use tools, or if its questions depend on earlier answers or trades.
+    """
     if book.has_tools:
         raise BookError(
             f"book {book.name}: tools cannot be masked; set `tools: []` on its voters for this test, {_OR_SKIP}"

@@ -39,7 +39,10 @@ def untrained_rule(out: Path) -> Code:
 
 
 def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:
-    """Write the rule, its models and their card, replacing earlier ones and their backtest."""
+    """Write a trained boosted-tree strategy into `out`: its Python `source`, its models and their model card.
+
+    Earlier ones are replaced, and their backtest is removed.
+    """
     cost_bps = max(round_trip_bps(book, book.instruments[k], price) for k, price in examples.first_prices.items())
     models = [{"since": each.since, "trees": each.trees} for each in periods]
     accuracy, always_up = hit_rates(examples, periods[:-1])

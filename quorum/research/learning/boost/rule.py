@@ -32,7 +32,11 @@ def wanted(
     volatility_slow=atr(100) / close,
     edge=1.0,
 ):
-    """Return a position for each row. `edge` is the expected move that a position needs, in round trips of costs."""
+    """Return long, short or flat for each bar, by the return that the boosted trees predict.
+
+    A position is taken only if the predicted move exceeds `edge` times the cost of a round trip. `fitted` is the result
+    of `load`, and the other parameters are the features.
+    """
     given = locals()
     cost_bps, models = fitted
     expected_bps = np.zeros(len(bars.time))

@@ -60,7 +60,10 @@ class Examples(NamedTuple):
 
 
 class Period(NamedTuple):
-    """A model, and its predictions until the next one takes over. The last period has none yet."""
+    """One walk-forward period: the model trained on the data before it, and that model's predictions within it.
+
+    The last period begins after the data ends, so it has no predictions.
+    """
 
     since: float
     trees: str
@@ -84,7 +87,11 @@ def examples_of(features: FeatureRows, archive: Archive, horizon_bars: int) -> E
 
 
 def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[Period]:
-    """Yield `folds` test periods, which cover the later half of the examples, and then a model trained on all."""
+    """Train a model for each of `folds` test periods, on the outcomes known before it, and yield the periods.
+
+    They cover the later half of the examples. A last one has a model trained on all examples. Raises ArchiveError if
+    the examples are too few.
+    """
     count = len(examples.at)
     if count < 2 * folds * max(MIN_ROWS, 2 * examples.horizon_bars):
         raise ArchiveError(

@@ -39,7 +39,10 @@ _SIDES = {1.0: "bullish", -1.0: "bearish", 0.0: "none"}
 
 
 def concept_examples(frames: Iterable[Frame], bar_s: int, source: str) -> Iterator[Example]:
-    """Yield examples from the bars of this length. Trades, quotes and other bars give none."""
+    """Yield training examples that ask about smart-money concepts (SMC) in a bar, answered by Quorum's indicators.
+
+    Only bars of `bar_s` seconds are used. `source` is the digest of the run that the data comes from.
+    """
     columns: dict[int, IndicatorColumns] = {}
     for frame in frames:
         is_bar = (frame.kind == BAR) & (frame.values[:, 5] == bar_s * NS_PER_S)

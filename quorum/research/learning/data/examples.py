@@ -26,7 +26,7 @@ _ACTIONS = {token: action for action, token in VOTES.items()}
 
 
 class Example(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A prompt, the answer to learn, and where both came from."""
+    """One training example for a language model: a prompt, the answer to learn, and where both came from."""
 
     kind: Kind
     prompt: str
@@ -57,7 +57,7 @@ class Example(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
-    """Describes a folder of examples. The same inputs give the same bytes."""
+    """The sources, split times, counts and digests of a folder of training examples. Equal inputs give equal bytes."""
 
     form: str = FORM
     horizon_ms: int
@@ -114,7 +114,7 @@ def read_split(folder: Path, split: Split) -> list[Example]:
 
 
 def sample(examples: Sequence[Example], most: Mapping[Kind, int]) -> list[Example]:
-    """Return at most so many examples of each kind that is named, evenly spread, and all of the other kinds."""
+    """Thin out training examples: keep at most `most[kind]` of each kind, evenly spaced. Other kinds are kept whole."""
     chosen: list[Example] = []
     for kind in KINDS:
         found = [example for example in examples if example.kind == kind]

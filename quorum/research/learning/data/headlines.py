@@ -31,7 +31,10 @@ class _Line(msgspec.Struct):
 
 
 def fold(text: str, byte: int = 0) -> int:
-    """Return the fold of a text, 0 to 4, from a digest of its words, so that links do not matter."""
+    """Assign a text to one of five groups, 0 to 4, by a hash of its words. Links in it are ignored.
+
+    `byte` selects the byte of the hash, from 0 to 3; each gives an independent assignment.
+    """
     words = " ".join(token.word for token in tokens(text))
     return blake2b(words.encode(), digest_size=4).digest()[byte] % FOLDS
 
@@ -42,12 +45,19 @@ def is_held_out(text: str) -> bool:
 
 
 def split_of(text: str) -> Split:
-    """Return the split of a text: a fifth for the test, and a twenty-fifth of the rest for validation."""
+    """Assign a text to "train", "validation" or "test" by a hash of its words.
+
+    A fifth of all texts is for the test, and a twenty-fifth of the rest for validation.
+    """
     return "test" if is_held_out(text) else "validation" if fold(text, 1) == fold(text, 2) == 0 else "train"
 
 
 def headline_examples(path: Path, source: str, until: int) -> Iterator[Example]:
-    """Yield an example for each line of a file. Raises ArchiveError at a line without a text and a known label."""
+    """Yield a training example for each line of a JSON Lines file, such as `{"text": "…", "label": "bullish"}`.
+
+    Each gets `source`, the file's digest, and `until`, the time in ns by which its label was known. Raises ArchiveError
+    at a line without a text and a known label.
+    """
     for number, written in enumerate(path.read_bytes().splitlines(), start=1):
         if not written.strip():
             continue

@@ -89,7 +89,10 @@ def outcome_examples(
 
 
 def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example]:
-    """Yield the answers of one model, except abstentions. Raises ArchiveError if the run did not ask it."""
+    """Yield a training example for each first-round answer that the model `teacher` gave in a run, for distillation.
+
+    Abstentions are skipped. Raises ArchiveError if the run did not ask that model.
+    """
     asked = _book_of(run).asked
     if teacher not in asked:
         raise ArchiveError(f"{run.root}: did not ask {teacher!r}, only {', '.join(asked)}; name one of those")
@@ -145,7 +148,10 @@ def round_trip_bps(book: Book, instrument: Instrument, price: float) -> float:
 
 
 def explanation_examples(run: RunDir, source: str) -> Iterator[Example]:
-    """Yield an example for each proposal, and for each decision in which risk rejected or reduced one."""
+    """Yield training examples that teach a model to explain a run's trading decisions.
+
+    There is one for each proposed trade, and one for each trade that a risk limit rejected or reduced.
+    """
 
     def example(facts: str, question: str, answer: str, *events: Event) -> Example:
         at = max(event.observed_at for event in events)

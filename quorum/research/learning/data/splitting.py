@@ -34,7 +34,11 @@ def default_starts(examples: Iterable[Example]) -> tuple[int, int]:
 def split_examples(
     examples: Iterable[Example], validation_from: int, test_from: int
 ) -> tuple[dict[Split, list[Example]], Counter[str]]:
-    """Return the splits, each in time order, and the number of dropped examples by reason."""
+    """Divide examples into training, validation and test sets, and drop those that would leak from one to the next.
+
+    Dated examples are divided at `validation_from` and `test_from`, in ns, and undated ones by a hash of their text.
+    Return the sets, each in time order, and the number of dropped examples by reason.
+    """
     splits: dict[Split, list[Example]] = {split: [] for split in SPLITS}
     dropped: Counter[str] = Counter()
     for example in sorted(examples, key=lambda each: each.at):

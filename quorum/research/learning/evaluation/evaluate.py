@@ -37,7 +37,7 @@ FEW_CASES = 100
 
 
 class Evaluation(msgspec.Struct, frozen=True, kw_only=True):
-    """Scores on the test split. The first row of a table by voter is the model that was evaluated."""
+    """A trained model's scores on the test examples. In tables that compare voters, it is the first row."""
 
     data_sha256: str
     tables: dict[str, Table]
@@ -48,7 +48,11 @@ class Evaluation(msgspec.Struct, frozen=True, kw_only=True):
 def evaluate(
     folders: Sequence[Path], data: Path, take: Mapping[Kind, int], on_progress: Callable[[int, int], None]
 ) -> Evaluation:
-    """Measure the first model beside the others. Scores that may have looked ahead are kept out of its card."""
+    """Score the trained models in `folders` on the test examples in `data`, and save the result in the first folder.
+
+    `take` limits the number of examples of each kind. The first model's scores are also added to its model card, except
+    on kinds of example that its training period overlaps. Raises ArchiveError if no example is left.
+    """
     cards = {f"./{folder}" if str(folder) in VOTERS else str(folder): read_card(folder) for folder in folders}
     test = [example for example in sample(read_split(data, "test"), take) if example.kind in VOTING]
     if not test:
@@ -84,7 +88,10 @@ def compare(
     train: Sequence[Example],
     on_progress: Callable[[int, int], None],
 ) -> dict[str, Table]:
-    """Score models, offline voters and constants on the same examples. `train` decides the majority class."""
+    """Score models, built-in voters and constant answers on the same test examples, and return the tables by name.
+
+    `train` is used only to find the most common answer, which is one of the constants.
+    """
     clean, attacked = injection_cases(test)
     done, total = 0, len(models) * (len(test) + len(clean) + len(attacked))
 

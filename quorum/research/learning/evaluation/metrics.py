@@ -29,7 +29,7 @@ class Drawn(NamedTuple):
     cases: int
 
     def metric(self) -> Metric:
-        """Return the score with its percentile interval. There must be a case."""
+        """Return the score with its 95 % bootstrap interval. It must be based on at least one example."""
         return _rounded(self.values[0], *interval_of(self.values), self.cases)
 
     def minus(self, other: Drawn) -> Drawn:
@@ -49,7 +49,7 @@ class Draws:
         self._counts = Resamples(cases, block).counts
 
     def mean(self, values: Floats | NDArray[np.bool_], among: Floats | NDArray[np.bool_] | None = None) -> Drawn:
-        """Return the mean of the values. `among` selects or weighs them."""
+        """Return the mean of `values` in the sample and in each resample. `among` is a mask or weights for them."""
         chosen = np.ones(len(values)) if among is None else among.astype(np.float64)
         with np.errstate(invalid="ignore"):
             return Drawn(self._counts @ (values * chosen) / (self._counts @ chosen), int(np.count_nonzero(chosen)))
@@ -59,7 +59,7 @@ class Draws:
         return Drawn(np.exp(self.mean(losses).values), len(losses))
 
     def macro_f1(self, labels: Ints, votes: Ints) -> Drawn:
-        """Return the mean F1 score of the three sides. A side that is neither a label nor a vote scores 0."""
+        """Return the mean F1 score of BUY, HOLD and SELL. One that occurs in neither `labels` nor `votes` scores 0."""
         hits = self._counts @ np.array([(labels == side) & (votes == side) for side in SIDES], np.float64).T
         both = self._counts @ np.array([1.0 * (labels == side) + (votes == side) for side in SIDES]).T
         return Drawn((2 * hits / np.maximum(both, 1)).mean(axis=1), len(labels))
@@ -80,7 +80,10 @@ def overlap_of(starts: Ints, ends: Ints) -> float:
 
 
 def rate(happened: NDArray[np.bool_]) -> Metric:
-    """Return a share with Wilson's interval. A bootstrap would claim certainty where all cases are alike."""
+    """Return the share of true values, with Wilson's 95 % interval.
+
+    A bootstrap would claim certainty where all values are alike.
+    """
     share = float(happened.mean())
     return _rounded(share, *wilson(share, len(happened)), len(happened))
 

@@ -58,10 +58,10 @@ def _scores(examples: Sequence[Example], votes: Votes, draws: Draws) -> dict[str
 
 
 def distillation_table(examples: Sequence[Example], student: Votes) -> Table:
-    """Return the share of the teacher's bill that is saved, and of its votes that change, for each use of the student.
+    """Return how much of a teacher model's cost a student model would save, and how many votes it would change.
 
-    As a book's `analysts.screen`, the student ends a question only with a confident HOLD. If the teacher's answers
-    were free, each counts the same.
+    One row is for replacing the teacher. The others are for using the student as `analysts.screen`, where its confident
+    HOLD spares the call to the teacher. If the teacher's answers were free, each counts the same.
     """
     draws, differs = draws_of(examples), student.sides != sides_of(example.action for example in examples)
     costs = np.array([example.cost_usd for example in examples])
@@ -80,9 +80,9 @@ def distillation_table(examples: Sequence[Example], student: Votes) -> Table:
 
 
 def objection(tables: Mapping[str, Table], new: str, old: str) -> str:
-    """Return why the model `new` should not be proposed instead of `old`, or an empty string.
+    """Return why the test scores of the model `new` do not justify replacing `old`, or "" if they do.
 
-    A proposal only leads to a trial, which decides whether the model votes.
+    Even then, `new` only becomes a candidate, which must prove itself before it votes.
     """
     leads = {kind: tables[kind][old]["lead"] for kind in DECIDING if kind in tables}
     for kind, lead in leads.items():

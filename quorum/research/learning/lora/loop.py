@@ -22,7 +22,7 @@ MAX_GRADIENT_NORM = 1.0
 
 
 class Progress(NamedTuple):
-    """Where a training stands after a step."""
+    """The progress of a LoRA training: the current step, the total number, and the validation results so far."""
 
     step: int
     steps: int
@@ -37,7 +37,11 @@ def fit(
     checkpoint: Path,
     on_step: Callable[[Progress], None],
 ) -> list[Check]:
-    """Train from the checkpoint on, if there is one. Leave the best adapter in the network, and return the curves."""
+    """Train a network's LoRA adapter with early stopping, and return the points of the learning curve.
+
+    Training resumes from `checkpoint` if that file exists. The network is left with the adapter that had the lowest
+    validation loss. Raises ArchiveError if the loss is not finite.
+    """
     encoded = [network.encode(example) for example in train]
     batches = batches_of([len(each.prompt) + len(each.answer) for each in encoded], settings)
     tensors = list(network.parameters().values())

@@ -27,7 +27,7 @@ class Encoded(NamedTuple):
 
 
 class Network:
-    """A base model with an adapter, on a GPU if there is one."""
+    """A language model with a LoRA adapter to train, on a GPU if there is one."""
 
     def __init__(self, folder: Path, settings: Settings) -> None:
         """Load a base model and add a new adapter. Raises ArchiveError if the model cannot be trained."""
@@ -78,7 +78,7 @@ class Network:
         return torch.stack([part.mean() for part in losses.split([len(each.answer) for each in batch])])
 
     def measured(self, examples: Sequence[Example], size: int) -> list[float]:
-        """Return the loss of each example, without learning from it."""
+        """Return the loss of each example, computed in batches of `size`, without training on them."""
         encoded = [self.encode(example) for example in examples]
         order = sorted(range(len(encoded)), key=lambda i: sum(map(len, encoded[i])))
         found: dict[int, float] = {}
@@ -97,7 +97,7 @@ class Network:
         return {name: tensor.detach().to("cpu", copy=True) for name, tensor in self.parameters().items()}
 
     def restore(self, adapter: dict[str, Any]) -> None:
-        """Replace the adapter by a copy."""
+        """Set the adapter's weights to those that `copy` returned earlier."""
         for name, tensor in self.parameters().items():
             tensor.data.copy_(adapter[name])
 

@@ -15,7 +15,7 @@ BUCKET_BATCHES = 32
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything besides the base model, the data and the code that decides which adapter results."""
+    """The hyperparameters of a LoRA training. With the base model, the data and the code, they determine its result."""
 
     seed: int = 0
     rank: int = 16
@@ -35,7 +35,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Maximum number of training examples, by kind."""
 
     def flat(self) -> dict[str, int | float | str]:
-        """Return the settings as a card lists them."""
+        """Return the settings, without the seed, as a flat dict for a model card."""
         plain = {name: value for name, value in msgspec.structs.asdict(self).items() if name not in ("seed", "take")}
         return plain | {f"take.{kind}": count for kind, count in self.take.items()}
 
@@ -58,7 +58,10 @@ class Check(msgspec.Struct, frozen=True):
 
 
 def batches_of(lengths: Sequence[int], settings: Settings) -> list[list[int]]:
-    """Return the examples of each step, by index. The seed alone decides, so a resumed training reads the same."""
+    """Return the indexes of the examples in each training batch, shuffled, with similar token `lengths` together.
+
+    The order depends only on the arguments, so a resumed training gets the same batches.
+    """
     random, size = Random(settings.seed), settings.batch  # noqa: S311 - not for secrets
     steps: list[list[int]] = []
     for _ in range(settings.epochs):

@@ -46,7 +46,7 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 class Result(NamedTuple):
-    """A finished training."""
+    """The learning curve and the model card of a finished LoRA training."""
 
     checks: Sequence[Check]
     card: Card | None

@@ -32,7 +32,7 @@ SYNC_EVERY_S = 1.0
 
 
 class RunMark(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Marks the recording to which the next calls in the file belong, or the end of that recording."""
+    """A line in a cassette that says which recording session the following model calls belong to, or that it ended."""
 
     run: str
     ended: bool = False
@@ -49,7 +49,7 @@ class _Line(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Entry(NamedTuple):
-    """One entry, as read from a cassette."""
+    """One line of a cassette, which is an event or a `RunMark`, with its position and its recording session."""
 
     place: str
     """File and line number."""

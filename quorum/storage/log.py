@@ -124,7 +124,7 @@ class FileLog:
             raise self._error from None
 
     def close_files(self) -> None:
-        """Close the files as they are. Without checksums, nothing takes them for a whole log."""
+        """Close the files without writing pending events or checksums, so that the log is recognizably incomplete."""
         for file in self._files.values():
             file.close()
 

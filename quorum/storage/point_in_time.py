@@ -92,7 +92,10 @@ class Known:
 
     @classmethod
     def archived(cls, book: Book, archive: Place, start_ns: int | None, end_ns: int | None) -> Known:
-        """Return the data of a backtest. The first lookup reads the archive, and raises ArchiveError if that fails."""
+        """Return the data that voters' tools can look up in a backtest, read from an archive.
+
+        The archive is read at the first lookup, which raises ArchiveError if that fails.
+        """
 
         @cache
         def load(known: Known) -> None:
@@ -107,7 +110,7 @@ class Known:
     # Learning
 
     def read(self, entries: Iterable[Event]) -> None:
-        """Learn from the inputs of the book, in their order."""
+        """Add a book's input events, such as market data and corporate actions, to what tools can look up."""
         for is_market, events in groupby(entries, lambda each: type(each) in MARKET_EVENTS):
             if is_market:
                 self._add_frame(Frame.of_events([each for each in events if each.key in self._ids], self._ids))
@@ -143,7 +146,7 @@ class Known:
             self._bars[int(k)].append((frame.observed_at[own[:, b.ROW].astype(np.int64)], own[:, : b.TIME + 1].copy()))
 
     def journal(self, event: Event) -> None:
-        """Keep a text until it is vetted."""
+        """Hold a tweet or news item back from lookups until the book's filters pass it. Other events are ignored."""
         if isinstance(event, TweetPosted):
             source, text = event.author, event.text
         elif isinstance(event, NewsPublished):
@@ -154,7 +157,10 @@ class Known:
         self._unvetted[event.seq] = _Text(event.observed_at, event.key, cleaned(source), cut)
 
     def derived(self, event: Event) -> None:
-        """Follow the book's decision on a text. Feeds choose ids, so a new text is found by its position."""
+        """Make a text visible to lookups when the book's filters pass it, and hide it if they flag it later.
+
+        A new text is matched by its journal position, because the ids come from the feeds.
+        """
         if isinstance(event, NewsFlagged) and event.was_vetted:
             if text := self._by_id.pop(event.cause, None):
                 self._withheld[text] = range(event.observed_at, NEVER)
@@ -195,7 +201,10 @@ class Known:
     # Looking up
 
     def lookup(self, request: VerdictRequested, query: Query) -> list[Json]:
-        """Return a tool's rows as of a request. Raises ToolError."""
+        """Answer a voter's tool call with rows of data, using only what was known at the time of `request`.
+
+        `query` asks for candles, news, fundamentals, documents or the account. Raises ToolError.
+        """
         if isinstance(query, tools.Account):
             return [row for each in by_symbol(request).values() or [request] for row in _account(each)]
         now = request.observed_at

@@ -14,7 +14,10 @@ from quorum.storage.rundir import REPLAYED, SUMMARY
 
 
 class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The inputs of a run. Paths are stored as given; relative ones are resolved from the audit's working directory."""
+    """The archive, period and recorded answers that a backtest read, saved as `replay.json` so that it can be audited.
+
+    Paths are stored as given; relative ones are resolved from the audit's working directory.
+    """
 
     archive: str
     start_ns: int | None = None
@@ -57,7 +60,11 @@ class WarmUp(msgspec.Struct, frozen=True):
 
 
 def local_places(written: str, folder: Path) -> list[Path]:
-    """Return the places where a relative path recorded in a run may be, trying the folders above the run."""
+    """Return the existing paths that `written`, a path recorded in the run in `folder`, may refer to.
+
+    It is tried from each folder above the run, nearest first, and then from the working directory. An S3 address gives
+    none.
+    """
     if not written or written.startswith(S3_PREFIX):
         return []
     paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))

@@ -142,7 +142,7 @@ class RunDir:
         return found
 
     def holding(self, topic: str, marks: Collection[bytes], *types: type[E]) -> Iterator[E]:
-        """Return the events of these types whose line contains any of the `marks`, in order."""
+        """Return a topic's events of these types whose JSON line contains any of the byte strings in `marks`."""
         heads = _heads(types)
         lines = (line for line in self._lines(topic) if line.startswith(heads) and any(mark in line for mark in marks))
         return self._decoded(topic, types, lines)
@@ -167,14 +167,14 @@ class RunDir:
             raise ArchiveError(f"{path}: not a valid {what} file: {error}") from None
 
     def curve(self, column: str) -> tuple[Ints, Floats]:
-        """Return the times of the marks, in ns, and a column of `equity.parquet`."""
+        """Return the times of the equity curve, in ns, and the values of one column of `equity.parquet`."""
         with self._table("equity.parquet", "equity", ["time", column]) as table:
             if not len(table):
                 raise ValueError("it has no rows")
             return table["time"].to_numpy().astype("int64"), table[column].to_numpy().astype("float64")
 
     def prices(self) -> Prices:
-        """Return the last price of each instrument in each mark interval."""
+        """Return each instrument's times and prices: the last price in each sampling interval of the equity curve."""
         import numpy as np  # noqa: PLC0415
 
         with self._table("prices.parquet", "price", ["instrument", "time", "price"], ["instrument"]) as table:

@@ -49,7 +49,10 @@ class Scratch:
 
 
 class Column(Generic[N]):
-    """An `array` that only grows, and of which only the end stays in memory. Many columns should share a file."""
+    """An append-only array of numbers that moves to a temporary file in batches, so that it takes little memory.
+
+    Many columns should share one file.
+    """
 
     def __init__(self, typecode: str, file: Scratch | None = None) -> None:
         self._unwritten: array[N] = array(typecode)
@@ -75,7 +78,7 @@ class Column(Generic[N]):
         self._written, self._unwritten = self._written + len(self._unwritten), self._unwritten[:0]
 
     def batches(self) -> Iterator[array[N]]:
-        """Yield copies of the numbers, in order."""
+        """Yield all numbers in order, as one array per batch."""
         for batch in self._batches:
             yield array(self._unwritten.typecode, self._file.read(*batch))
         yield self._unwritten[:]
@@ -112,7 +115,10 @@ class Spool(Generic[S]):
         return self.read(self._kind)
 
     def read(self, kind: type[B]) -> Iterator[B]:
-        """Return the records with at least the fields of their class or one of its bases, which must have the key."""
+        """Return the records in the order of their keys, decoded as `kind`.
+
+        `kind` is the records' class, or a base class with fewer fields. It must have the fields that make up the key.
+        """
         return chain.from_iterable(self._released(msgpack.Decoder(GenericAlias(list, kind)).decode))
 
     def _released(self, decode: Callable[[bytes], Any]) -> Iterator[list[Any]]:

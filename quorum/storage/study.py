@@ -30,7 +30,7 @@ class StudyRow(msgspec.Struct, frozen=True):
 
 
 class Study(msgspec.Struct, frozen=True):
-    """Many backtests, the best first, and the verdict on whether that one could be luck."""
+    """The ranked results of a sweep, an experiment or an arena, with the verdict on whether the best could be luck."""
 
     kind: Literal["sweep", "experiment", "arena"]
     verdict: str

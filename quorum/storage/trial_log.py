@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 
 
 class Trial(msgspec.Struct, frozen=True):
-    """One backtest: the data that it saw, and what came of it."""
+    """One backtest in the log of trials: its book, markets and period, and a fingerprint of its result."""
 
     book: str
     markets: tuple[str, ...]
@@ -42,7 +42,7 @@ class Trial(msgspec.Struct, frozen=True):
 
 
 def trial_of(book: Book, start_ns: int, end_ns: int, fills: int, end_equity: float) -> Trial | None:
-    """Describe a run, or return None if it never traded and so had no chance to be lucky."""
+    """Return a backtest's entry for the log of trials, or None if it never traded and so had no chance to be lucky."""
     markets = tuple(sorted({_market(instrument.id) for instrument in book.instruments}))
     return Trial(book.name, markets, start_ns, end_ns, f"{fills} fills, equity {end_equity:.12g}") if fills else None
 
@@ -60,10 +60,10 @@ def record_trials(trials: Iterable[Trial | None]) -> None:
 
 
 def count_trials(trials: Iterable[Trial | None]) -> int:
-    """Count these trials and all logged ones that share an instrument and some time with them.
+    """Return how many distinct backtests have been tried on the same data, for the test of luck.
 
-    If they cover several periods, the most tried one counts, because a book that ran on each is still one try. If the
-    log cannot be read, warn and count only these.
+    These trials count, and all logged ones that share an instrument and some time with them. If they cover several
+    periods, the highest count of any one period is returned. If the log cannot be read, warn and count only these.
     """
     given = [trial for trial in trials if trial]
     markets = {market for trial in given for market in trial.markets}

@@ -23,11 +23,11 @@ SHORT_GAP = 5
 
 
 def histories(archive: Place, book: Book, now: int, operator: str, load: Load = load_file) -> list[HistoryGiven]:
-    """Return the bars before `now` from an archive or a lake, as one event per instrument of the book.
+    """Read the bars before `now` that warm up a live book's indicators, and return one event per instrument with bars.
 
-    This runs the book's files with `load`. The default is only for a book that the user has named.
-
-    Raises ArchiveError if the archive has none of the instruments, or if its last bars are too old for useful averages.
+    `operator` is recorded as their sender. The book's Python files are run with `load`, whose default is only safe for
+    a book that the user has named. Raises ArchiveError if the archive or lake has none of the instruments, or if its
+    last bars are too old for useful averages.
     """
     history, interval_ns = History(book, load), book.features.bar_s * NS_PER_S
     needed = history.needed

@@ -63,9 +63,11 @@ class History:
         operator: str,
         actions: Sequence[ActionTaken] = (),
     ) -> list[HistoryGiven]:
-        """Return one event per instrument that has bars. `found` are the `bar_tables` of `frames`.
+        """Build the events that give a live book its warm-up bars, one for each instrument that has any.
 
-        They are in the shares after the `actions`. Raises ValueError if an indicator fails on them.
+        `frames` returns the market data, and `found` is the result of `bar_tables` for it. Both must already be
+        adjusted for the splits among `actions`; dividends are adjusted here. `operator` is recorded as the sender.
+        Raises ValueError if an indicator fails on the data, or if its history is too long for one message.
         """
         book, names = self._book, [*self._chart.series, *self._chart.figures]
         published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
@@ -108,9 +110,10 @@ class History:
 
 
 def less_dividends(bars: Floats, actions: Sequence[ActionTaken], interval_ns: int) -> Floats:
-    """Return an instrument's bars as a book remembers them: each dividend scales the prices before it down.
+    """Return an instrument's bars adjusted for dividends: each dividend scales the prices before it down.
 
-    The columns are open, high, low, close, volume and opening time in s, in the shares after all the `actions`.
+    The columns are open, high, low, close, volume and opening time in s. The bars must already be adjusted for the
+    splits among `actions`.
     """
     scaled, opened_s = bars.copy(), bars[:, 5]
     for each in in_latest_shares(actions):

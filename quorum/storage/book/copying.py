@@ -31,7 +31,7 @@ def settings_like(original: Path, folder: Path) -> dict[str, Any]:
 
 
 def copied(data: dict[str, Any], name: str) -> dict[str, Any]:
-    """Return settings under another name. Accounts are left out, because only one book may trade each."""
+    """Return a book's settings with a new name and without `accounts`, because only one book may trade an account."""
     return {each: value for each, value in data.items() if each != "accounts"} | {"name": name}
 
 

@@ -17,7 +17,10 @@ MODEL_BUDGET_USD = 2
 
 
 def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
-    """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
+    """Return the YAML of the book of `quorum demo`, for bars of `bar_min` minutes.
+
+    Its moving averages are short enough to give the 30 trades that a verdict on luck needs.
+    """
     fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
     fitted = Fitted(
         ({"id": INSTRUMENT, "lot_size": Decimal("0.0001"), "tick_size": Decimal("0.01"), "shortable": False},),
@@ -31,7 +34,10 @@ def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
 
 
 def with_model(text: str, model: str, out: Path) -> str:
-    """Return the book with one voter, which is asked once a day and needs no rule to agree."""
+    """Rewrite the demo book's YAML so that `model`, a value of `--model`, is its only voter and is asked once a day.
+
+    `out` is the book's folder. In the mode `consensus`, the rule is removed, so that the vote alone decides.
+    """
     from quorum.storage.book.model_option import PATIENT_S, model_named
 
     name, settings = model_named(model, out)

@@ -45,9 +45,10 @@ def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str |
 
 
 def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False) -> Book:
-    """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`.
+    """Build and validate a book from settings, as if they were read from the file `path`. This runs its Python files.
 
-    A sample only tries out a rule, and is never run.
+    Raises BookError like `load_book`. `is_sample` is for a book that only tries out a rule and is never traded; it
+    skips `require_checked`.
     """
     book = admit_book(settings, path)
     if not is_sample:
@@ -220,7 +221,7 @@ def named_code(path: Path) -> Code:
 def trust_books(books: Iterable[Book]) -> None:
     """Let live workers on this machine run the Python files of books that `load_book` read.
 
-    Starting a book is no consent: files that ran without keys in this process do so in the workers too.
+    This grants no new access: a file that ran without the secret keys in this process gets none in the workers.
     """
     from quorum.strategies.runtime import check_live_code
 
@@ -292,7 +293,10 @@ def period_of(book: Book, given: tuple[int | None, int | None]) -> tuple[int | N
 
 
 def cassette_of(book: Book, path: Path) -> Path | None:
-    """Return the cassette that the book in the file `path` names, if it asks a model that needs one."""
+    """Return the path of a book's `replay.cassette`, resolved from the book's file `path`.
+
+    Return None if the book names no cassette or asks no external model.
+    """
     return path.parent / book.replay.cassette if book.replay.cassette and book.asks_outside else None
 
 

@@ -65,16 +65,17 @@ class Fitted(NamedTuple):
 
     @property
     def keys(self) -> tuple[str, ...]:
-        """Keys of the texts to use; empty uses all."""
+        """The subjects, such as `BTC`, whose tweets and news the book reads. Empty means all."""
         traded = (each["id"] for each in self.instruments if each.get("traded", True))
         symbols = tuple(dict.fromkeys(key for each in traded for key in text_keys_of(each)[1:]))
         return symbols if self.text_keys is None else self.text_keys
 
 
 def fitted_to(archive: str, instruments: Sequence[str], currency: str = "") -> Fitted:
-    """Fit a book to an archive's instruments: those given, or all. Without a `currency`, they decide it.
+    """Choose a new book's bar length, currency, cash and similar settings to suit the data in an archive.
 
-    Raises BookError or ArchiveError if the archive lacks one, or if one book cannot trade them together.
+    The book trades `instruments`, or all of the archive's if none are given. Without a `currency`, the instruments
+    decide it. Raises BookError or ArchiveError if the archive lacks one, or if one book cannot trade them together.
     """
     from quorum.archive.inspection.inventory import Inventory, take_inventory
     from quorum.archive.instruments.resolve import resolve

@@ -23,7 +23,10 @@ _FORM = re.compile(r"(?P<provider>[a-z-]+):(?P<id>[^@\s]\S*?)(?:@(?P<endpoint>ht
 
 
 def model_named(option: str, folder: Path) -> tuple[str, dict[str, Any]]:
-    """Return a model's name, and its settings for a book in `folder`. Raises BookError if the option names no model."""
+    """Parse a value of `--model`, such as `ollama:qwen3:8b`, into a name and settings for a book's `models`.
+
+    A model's file is made relative to `folder`, the book's. Raises BookError if the value names no model.
+    """
     if option in VOTERS:
         return option, {"kind": option}
     if (found := _FORM.fullmatch(option)) and (provider := found["provider"]) in PROVIDERS:

@@ -37,7 +37,10 @@ _TYPO_LIKENESS, _ONE_LETTER_OFF = 0.9, 0.94
 
 
 def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
-    """Return a file's settings with the environment's values, and print each on standard error. Raises BookError."""
+    """Return a book's settings with overrides from environment variables, such as `QUORUM_RISK_ORDER_PCT=5`.
+
+    Each override is reported on standard error, with `path` as the book's file. Raises BookError.
+    """
     variables = _variables(VARIABLES)
     if not variables:
         return data

@@ -64,10 +64,11 @@ def book_yaml(
     has_portfolio: bool = False,
     schema: str = SCHEMA_FILE,
 ) -> str:
-    """Return the YAML of a book. Raises BookError if the arguments make no valid book; `rule` is not checked.
+    """Return the YAML of a new book. Raises BookError if the arguments make no valid book; `rule` is not checked.
 
-    With a rule and without a mode, the rule trades alone, and nothing limits it. A book with voters gets limits and
-    breakers, and does not short spot. All instruments are listed; see `shortened`.
+    With a `rule` and without a `mode`, the rule trades alone and without risk limits. A book with voters gets limits
+    and breakers, and does not short spot instruments. `full` writes every setting, and not just the common ones. All
+    instruments are listed; `shortened` moves a long list to a file of its own.
     """
     if mode and mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
@@ -93,9 +94,10 @@ def book_yaml(
 
 
 def ticker_yaml(file: Path, settings: Mapping[str, Any], fitted: Fitted) -> str:
-    """Return the YAML of a book in which the vote decides once a day.
+    """Return the YAML of a new book for one ticker, in which the models' vote alone decides, once a day.
 
-    `settings` has its name, archive, replay, follow, instruments and models. A second instrument is the market.
+    `settings` has its name, archive, replay, follow, instruments and models. A second instrument becomes
+    `analysts.market`, which stands for the market as a whole.
     """
     models, (_, *market) = settings["models"], settings["instruments"]
     analysts = {"models": list(models)} | ({"market": market[0]["id"]} if market else {})

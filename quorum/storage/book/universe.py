@@ -23,7 +23,11 @@ HEADER = ["symbol", "joined", "left"]
 
 
 def with_archive(data: dict[str, Any], folder: Path, archive: str | PathLike[str] | None) -> dict[str, Any]:
-    """Return a book's settings with the instruments of the archive that an option names, instead of the book's own."""
+    """Return a book's settings with its instruments resolved from `archive`, which replaces the book's own archive.
+
+    If the book uses patterns or membership files, only its setting `archive` is replaced. Otherwise the instruments'
+    definitions, such as lot sizes, are filled in. With None, nothing changes.
+    """
     if archive is None:
         return data
     place = fspath(archive) if fspath(archive).startswith(S3_PREFIX) else str(Path(archive).absolute())
@@ -31,9 +35,10 @@ def with_archive(data: dict[str, Any], folder: Path, archive: str | PathLike[str
 
 
 def with_universe(data: dict[str, Any], folder: Path) -> dict[str, Any]:
-    """Return a book's settings with the instruments of each pattern and file in its place. Raises BookError.
+    """Expand each pattern, such as `*/USD@us`, or file of members in a book's `instruments` into single instruments.
 
-    An instrument that is also listed by its id takes the settings from there, and the rest from the pattern.
+    Return the new settings. An instrument that is also listed by its id takes the settings from there, and the rest
+    from the pattern. Raises BookError.
     """
     universes = _universes(data)
     if not universes:
